@@ -23,6 +23,10 @@ use tepui_model::{
 /// How long records that nobody waits for are held for others, to share their sync.
 const COMPANY: Duration = Duration::from_millis(20);
 
+/// The same for the start and the end of a task whose framework had much to read when it launched it. If it still has,
+/// it would not look at them before 20 ms are over; if the task has run for long, this is nothing beside that.
+const UNHURRIED: Duration = Duration::from_millis(10);
+
 /// Between two tries of what the disk has refused.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -87,8 +91,8 @@ pub struct Gate {
     machine: Machine,
     /// What the disk was not asked to take yet, or has refused.
     held: output::Output,
-    /// When the first record came that is held, while nobody waits for any.
-    quiet_since: Option<Instant>,
+    /// Until when what is held can wait for more, while nobody waits for any of it.
+    quiet_until: Option<Instant>,
     /// Records that may be held before inputs have to wait.
     room: usize,
     asked: Option<Asked>,
@@ -123,7 +127,7 @@ impl Gate {
         let gate = Gate {
             machine,
             held,
-            quiet_since: None,
+            quiet_until: None,
             room,
             asked: None,
             refused: None,
@@ -151,8 +155,11 @@ impl Gate {
             (refused, _) => refused,
         };
         let again = tried.filter(|_| self.asked.is_none()).map(|it| it + RETRY);
-        let company = self.quiet_since.map(|it| it + COMPANY);
-        machine.into_iter().chain(again).chain(company).min()
+        machine
+            .into_iter()
+            .chain(again)
+            .chain(self.quiet_until)
+            .min()
     }
 
     /// Takes one input.
@@ -181,6 +188,7 @@ impl Gate {
         wall: WallTime,
         input: input::Input,
     ) -> Vec<(LinkId, link::AgentMessage)> {
+        let is_unhurried = self.machine.is_unhurried(&input);
         let mut said = self.machine.step(now, wall, input);
         let mut pongs = Vec::new();
         if self.refused.is_some() {
@@ -192,22 +200,28 @@ impl Gate {
             said.leave.executors.retain(|(_, it)| !is_message(it));
             (pongs, said.leave.send) = send.into_iter().partition(is_pong);
         }
-        self.hold(now, said);
+        self.hold(now, said, is_unhurried);
         pongs
     }
 
-    fn hold(&mut self, now: Instant, said: output::Output) {
-        if !is_quiet(&said) {
-            self.quiet_since = None;
-        } else if !said.records.is_empty() && self.held.is_empty() {
-            self.quiet_since = Some(now);
-        }
+    fn hold(&mut self, now: Instant, said: output::Output, is_unhurried: bool) {
+        let until = match is_quiet(&said) {
+            true => Some(now + COMPANY),
+            false => is_unhurried.then(|| now + UNHURRIED),
+        };
+        self.quiet_until = match self.held.is_empty() {
+            true => until.filter(|_| !said.records.is_empty()),
+            false => self
+                .quiet_until
+                .zip(until)
+                .map(|(before, now)| before.min(now)),
+        };
         self.held.append(said);
     }
 
     /// Whether what is held can wait for more.
     fn has_time(&self, now: Instant) -> bool {
-        self.asked.is_none() && self.quiet_since.is_some_and(|it| now < it + COMPANY)
+        self.asked.is_none() && self.quiet_until.is_some_and(|it| now < it)
     }
 
     /// The disk has obeyed. Returns what has waited for that.
@@ -236,7 +250,7 @@ impl Gate {
                 self.held.records = Arc::unwrap_or_clone(records);
                 self.held.leave = leave;
                 self.held.append(later);
-                self.quiet_since = None;
+                self.quiet_until = None;
                 self.refused = Some(now);
             }
             // Whatever is left of it, it is none.
@@ -277,7 +291,7 @@ impl Gate {
             return None;
         } else if !self.held.records.is_empty() || !self.held.volumes.is_empty() {
             let held = std::mem::take(&mut self.held);
-            self.quiet_since = None;
+            self.quiet_until = None;
             let (volumes, records) = (held.volumes, Arc::new(held.records));
             let asked = Asked::Write(records.clone(), held.leave);
             (asked, Order::Write { volumes, records })

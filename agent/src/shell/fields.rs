@@ -361,8 +361,9 @@ fn fate(path: &str, kind: Kind) -> Option<Fate> {
 /// The first such field, by name, with what to do instead.
 pub(crate) fn check(task: &wire::TaskInfo, kind: Kind) -> Result<(), String> {
     let task = wire::TaskInfo {
-        // Large, at times, and of no interest here.
+        // Most of what a task says, and of no interest here.
         data: None,
+        resources: Vec::new(),
         ..task.clone()
     };
     let (mut path, mut shown) = (String::new(), String::new());
@@ -408,13 +409,15 @@ fn walk(value: &Value, kind: Kind, path: &mut String, shown: &mut String) -> Res
             }
             text.push_str(name);
         }
-        let said = value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned);
+        let said = || {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
         let kind_name = self::name(kind);
         match fate(path, kind) {
             Some(Works) => walk(value, kind, path, shown)?,
-            Some(Only(only, _)) if said == only => {}
+            Some(Only(only, _)) if said() == only => {}
             Some(Only(only, advice)) => {
                 return Err(format!(
                     "{shown} can only be {only} for {kind_name}: {advice}"
