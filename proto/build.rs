@@ -41,6 +41,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".tepui.log.v1.Operation.kind.kill_task")
         .boxed(".tepui.log.v1.Operation.kind.put_operation")
         .boxed(".tepui.log.v1.Operation.kind.put_variable")
+        // Four times the size of an update, of which every task has some.
+        .boxed(".tepui.agent.v1.AgentMessage.kind.register")
         .enable_type_names()
         .include_file("packages.rs");
     tonic_prost_build::configure()

@@ -396,7 +396,7 @@ impl Agent {
             true => self.kind.resources(),
             false => state.total.clone(),
         };
-        let register = agent_message::Kind::Register(Register {
+        let register = agent_message::Kind::Register(Box::new(Register {
             agent_id: state.agent_id.clone(),
             info_payload: self.info.clone().into(),
             address: self.address(),
@@ -409,7 +409,7 @@ impl Agent {
             tasks: tasks.collect(),
             term: state.fence.term,
             ..Default::default()
-        });
+        }));
         self.count_attach(&register);
         vec![register]
     }

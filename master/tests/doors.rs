@@ -4,11 +4,12 @@ use bytes::{Buf, BufMut};
 use prost::Message;
 use std::time::Duration;
 use tepui_master::Handle;
+use tepui_server::body::MAX_BODY;
 use tepui_server::proto::{
     mesos::v1::{self, scheduler},
     tepui::{
         agent::v1::{
-            AgentMessage, MasterMessage, Register, agent_link_client::AgentLinkClient,
+            AgentMessage, MasterMessage, Piece, Register, agent_link_client::AgentLinkClient,
             agent_message, master_message,
         },
         log::v1::command,
@@ -198,7 +199,7 @@ impl Agent {
         };
         let (frames, outgoing) = mpsc::channel(8);
         let first = AgentMessage {
-            kind: Some(agent_message::Kind::Register(register)),
+            kind: Some(agent_message::Kind::Register(Box::new(register))),
         };
         frames.send(first).await.unwrap();
         let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
@@ -278,6 +279,27 @@ async fn a_framework_on_grpc_gets_offers_and_its_calls_are_checked() {
     });
     assert_eq!(end.await.unwrap().code(), Code::InvalidArgument);
     drop(agent.frames);
+    master.handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_agent_hears_why_its_frame_cannot_be_read() {
+    let master = master(&[]).await;
+    let mut agent = Agent::attach(&master).await;
+    let piece = Piece {
+        content: vec![0; MAX_BODY].into(),
+        length: 0,
+    };
+    let kind = Some(agent_message::Kind::Piece(piece));
+    agent.frames.send(AgentMessage { kind }).await.unwrap();
+    let refused = loop {
+        if let master_message::Kind::Refused(it) = agent.next().await {
+            break it;
+        }
+    };
+    let bound = format!("expected at most {MAX_BODY}");
+    assert!(refused.message.ends_with(&bound), "{}", refused.message);
+    assert!(!refused.shutdown);
     master.handle.shutdown().await;
 }
 

@@ -81,10 +81,9 @@ pub struct ReconcileOperation {
 
 /// A call of a scheduler.
 #[derive(Clone, PartialEq, Debug)]
-#[allow(clippy::large_enum_variant)] // SUBSCRIBE is rare, and calls are moved once.
 pub enum Call {
     /// A framework comes (back).
-    Subscribe(Subscribe),
+    Subscribe(Box<Subscribe>),
     /// A framework ends, and all its tasks with it.
     Teardown,
     /// Use offers.
@@ -188,7 +187,7 @@ pub enum Call {
         requests: Vec<wire::Request>,
     },
     /// Change the framework's description.
-    UpdateFramework(Subscribe),
+    UpdateFramework(Box<Subscribe>),
 }
 
 /// Offers that one call names.
@@ -248,7 +247,7 @@ impl Call {
                 raw,
             )?;
             let id = subscribe.framework_info.id.clone();
-            return Ok((id, Call::Subscribe(subscribe)));
+            return Ok((id, Call::Subscribe(Box::new(subscribe))));
         }
         if id.is_none() {
             return Err(missing("framework_id"));
@@ -434,7 +433,7 @@ fn read(
                         .into(),
                 });
             }
-            Call::UpdateFramework(update)
+            Call::UpdateFramework(Box::new(update))
         }
     })
 }

@@ -113,6 +113,7 @@ macro_rules! ids {
 
         impl Ord for $name {
             /// As texts; who looks for an id that a table shares need not compare it.
+            #[inline]
             fn cmp(&self, other: &$name) -> core::cmp::Ordering {
                 match Arc::ptr_eq(&self.0, &other.0) {
                     true => core::cmp::Ordering::Equal,
@@ -129,6 +130,7 @@ macro_rules! ids {
 
         impl $name {
             /// The id as text.
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -184,6 +186,7 @@ macro_rules! ids {
         )?
 
         impl Borrow<str> for $name {
+            #[inline]
             fn borrow(&self) -> &str {
                 &self.0
             }
@@ -404,13 +407,14 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, byte) in self.0.iter().enumerate() {
-            if matches!(index, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
+        // In one piece: there is one for each task, and formatting byte by byte takes a microsecond.
+        let mut text = [b'-'; 36];
+        let places = (0..text.len()).filter(|it| !matches!(it, 8 | 13 | 18 | 23));
+        let digits = self.0.iter().flat_map(|it| [it >> 4, it & 0xf]);
+        for (place, digit) in places.zip(digits) {
+            text[place] = b"0123456789abcdef"[usize::from(digit)];
         }
-        Ok(())
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 

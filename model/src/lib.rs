@@ -49,6 +49,8 @@ pub use role::Role;
 
 /// The Mesos v1 messages.
 pub use tepui_proto::mesos::v1 as wire;
+/// The fields of any message, read where they lie.
+pub use tepui_proto::records;
 /// The messages between a master and an agent.
 pub use tepui_proto::tepui::agent::v1 as link;
 /// The operations and rows of the replicated log.

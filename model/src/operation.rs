@@ -231,8 +231,9 @@ impl OfferOperation {
         let one = |it: &mut Resource| {
             it.allocation_role.get_or_insert_with(|| role.clone());
         };
+        let lacks = |all: &Resources| all.iter().any(|it| it.allocation_role.is_none());
         let all = |all: &mut Resources| {
-            if all.iter().any(|it| it.allocation_role.is_none()) {
+            if lacks(all) {
                 *all = all.map(|mut it| {
                     one(&mut it);
                     it
@@ -241,6 +242,11 @@ impl OfferOperation {
         };
         let tasks = |tasks: &mut [Arc<TaskInfo>]| {
             for task in tasks {
+                let executor = task.executor.as_ref();
+                if !lacks(&task.resources) && !executor.is_some_and(|it| lacks(&it.resources)) {
+                    // Whoever keeps the call would make this a copy.
+                    continue;
+                }
                 let task = Arc::make_mut(task);
                 all(&mut task.resources);
                 if let Some(executor) = &mut task.executor {

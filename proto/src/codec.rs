@@ -9,9 +9,8 @@ use tonic::{
 };
 use tonic_prost::ProstEncoder;
 
-/// Bytes that a buffer begins with, and grows by at least. A master has a stream for every agent,
-/// and most of them say nothing for most of the time; the library's own 8 KiB, twice for each
-/// stream, would be most of what an idle agent costs.
+/// Bytes that a buffer begins with, and grows by at least. Most streams say little, and nothing for
+/// most of the time; the library would give each twice 8 KiB.
 const BEGIN: usize = 256;
 /// Encoded bytes that are handed on at once at most, as with the library's own settings.
 const YIELD: usize = 32 * 1024;
@@ -48,9 +47,22 @@ where
 /// What masters and agents are told has to keep to its bounds; what they tell may be large.
 fn check<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
     let is_asked = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
-    let message = registry().message(&U::full_name()).filter(|_| is_asked);
+    if !is_asked || bytes.len() < weight::HARMLESS {
+        return Ok(());
+    }
+    let message = registry().message(&U::full_name());
     let checked = message.map_or(Ok(()), |it| weight::check(it, bytes));
     checked.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Decodes a message as [`Copying`] does, for who has found its bytes himself.
+///
+/// # Errors
+/// They are no such message, or it would take too much memory.
+pub fn decode<U: prost::Message + prost::Name + Default>(bytes: &[u8]) -> Result<U, Status> {
+    check::<U>(bytes)?;
+    // What the library's own decoder answers.
+    U::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Decodes `U` so that nothing of it refers to the buffer of its stream: a payload of a few bytes
@@ -67,21 +79,13 @@ impl<U: prost::Message + prost::Name + Default> Decoder for Copying<U> {
         // The whole message in one piece, as the library receives it; one that came in several is copied.
         let decoded = match source.chunk() {
             whole if whole.len() == length => {
-                check::<U>(whole)?;
-                let decoded = U::decode(whole);
+                let decoded = decode(whole);
                 source.advance(length);
                 decoded
             }
-            _ => {
-                let whole = source.copy_to_bytes(length);
-                check::<U>(&whole)?;
-                U::decode(whole)
-            }
+            _ => decode(&source.copy_to_bytes(length)),
         };
-        // What the library's own decoder answers.
-        decoded
-            .map(Some)
-            .map_err(|error| Status::internal(error.to_string()))
+        decoded.map(Some)
     }
 
     fn buffer_settings(&self) -> BufferSettings {

@@ -9,7 +9,7 @@
 //! - JSON and protobuf of the same message are accepted or refused alike: required
 //!   fields are checked in both, and the error names the first path that is missing.
 
-mod codec;
+pub mod codec;
 pub mod descriptor;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -29,6 +29,11 @@ mod generated {
 }
 
 pub use generated::{mesos, tepui};
+
+/// The fields of any message, read where they lie.
+pub mod records {
+    pub use crate::scan::{Malformed, Raw, Records};
+}
 
 /// Every message and service with its comments, for reflection and for the JSON codec.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -42,10 +42,14 @@ pub enum Malformed {
 
 /// The value of one record.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Raw<'a> {
+pub enum Raw<'a> {
+    /// Integers, booleans and enums.
     Varint(u64),
+    /// `double` and the fixed integers of that size.
     Fixed64(u64),
+    /// `float` and the fixed integers of that size.
     Fixed32(u32),
+    /// Texts, bytes, messages and packed numbers.
     Bytes(&'a [u8]),
     /// An unknown field; no message of ours has groups.
     Group,
@@ -90,27 +94,35 @@ pub(crate) enum WireType {
     Fixed32 = 5,
 }
 
-/// Iterator over the records of one message. Fuses after an error.
-#[derive(Clone)]
-pub(crate) struct Records<'a> {
+/// Iterator over the records of one message, each with the number of its field. Fuses after an error.
+#[derive(Clone, Debug)]
+pub struct Records<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Records<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+    /// Those of the message that `bytes` hold.
+    #[inline]
+    pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// Bytes that were not read yet.
-    pub(crate) fn left(&self) -> usize {
+    #[inline]
+    pub fn left(&self) -> usize {
         self.rest.len()
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<u64, Malformed> {
         if let [byte @ ..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u64::from(*byte));
         }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0;
         for (at, byte) in self.rest.iter().take(10).enumerate() {
             // The tenth byte carries the 64th bit and nothing else.
@@ -130,6 +142,7 @@ impl<'a> Records<'a> {
         })
     }
 
+    #[inline]
     fn take(&mut self, count: u64) -> Result<&'a [u8], Malformed> {
         let count = usize::try_from(count).map_err(|_| Malformed::Truncated)?;
         let (taken, rest) = self
@@ -146,6 +159,7 @@ impl<'a> Records<'a> {
         Ok(*taken)
     }
 
+    #[inline]
     fn key(&mut self) -> Result<(u32, u8), Malformed> {
         let key = u32::try_from(self.varint()?).map_err(|_| Malformed::Key)?;
         match key >> 3 {
@@ -154,6 +168,7 @@ impl<'a> Records<'a> {
         }
     }
 
+    #[inline]
     fn value(&mut self, number: u32, wire_type: u8) -> Result<Raw<'a>, Malformed> {
         Ok(match wire_type {
             0 => Raw::Varint(self.varint()?),
@@ -199,6 +214,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<(u32, Raw<'a>), Malformed>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;

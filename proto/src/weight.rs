@@ -18,6 +18,9 @@ const TIMES_LONG: usize = 16;
 /// Bytes that no message may exceed: 20,000 ordinary tasks take less.
 const MOST: usize = 256 << 20;
 
+/// So few bytes are within [`BASE`] whatever message they are, so that nobody has to ask which it is.
+pub(crate) const HARMLESS: usize = 1 << 10;
+
 /// Bytes of a vector or a text, without what is in it.
 const LIST: usize = 24;
 
@@ -124,6 +127,12 @@ mod tests {
     fn size_of<M: Name>() -> (usize, usize) {
         let message = registry().message(&M::full_name()).expect("a message");
         (message.size, std::mem::size_of::<M>())
+    }
+
+    #[test]
+    fn what_is_called_harmless_is() {
+        let message = registry().message("mesos.v1.TaskInfo").expect("a message");
+        assert!(HARMLESS / 2 * message.largest_part < BASE);
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! What the fuzz targets and the tests of their corpora do with an input. Not part of the interface.
 
-use crate::{messages::Message, pieces::Pieces};
+use crate::{frames, messages::Message, pieces::Pieces};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::{FutureExt, stream};
+use std::convert::Infallible;
 use tepui_proto::tepui::agent::v1::{AgentMessage, agent_message::Kind};
 
 pub use crate::zookeeper::answer as zookeeper;
@@ -36,6 +40,22 @@ pub fn grpc(data: &[u8]) {
     let (each, alone) = pieces(1);
     assert!(ended <= each, "{ended} of {each} messages");
     assert_eq!(last.progress(), alone.progress());
+    assert_eq!(read(bytes, usize::from(*size) + 1), read(bytes, 1));
+}
+
+/// The messages of a body that comes in pieces of this size, and why there are no more.
+fn read(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Option<frames::Error>) {
+    let pieces: Vec<_> = bytes.chunks(size).map(Bytes::copy_from_slice).collect();
+    let pieces = stream::iter(pieces.into_iter().map(Ok::<_, Infallible>));
+    let mut reader = frames::Reader::new(Body::from_stream(pieces), 1 << 16);
+    let mut messages = Vec::new();
+    loop {
+        let next = reader.next(<[u8]>::to_vec).now_or_never();
+        match next.expect("all of it is there") {
+            Ok(Some(message)) => messages.push(message),
+            end => return (messages, end.err()),
+        }
+    }
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod exchange;
 pub mod failure;
 pub mod files;
 pub mod flags;
+pub mod frames;
 #[doc(hidden)]
 pub mod fuzzing;
 mod guesses;

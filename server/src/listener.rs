@@ -303,7 +303,8 @@ impl Port {
         });
         let router = self.router.clone();
         let service = tower::service_fn(move |request: http::Request<Incoming>| {
-            exchange::answer(router.clone(), request, caller.clone())
+            // Apart: a stream keeps the room of this future for as long as it lasts, and each agent has one.
+            Box::pin(exchange::answer(router.clone(), request, caller.clone()))
         });
         let (http, io): (_, Box<dyn Io>) = match is_http2 {
             true => (self.http.clone().http2_only(), io),

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 /// Bytes of a message that are read however many there are.
 const SMALL: usize = 64 << 10;
 /// Before each message: whether it is compressed, and its length.
-const HEAD: usize = 5;
+pub(crate) const HEAD: usize = 5;
 
 /// Why a stream ends.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,9 @@ struct Reader {
 /// How far the current message has come.
 #[derive(Debug, Default)]
 pub(crate) struct Message {
-    head: Vec<u8>,
+    head: [u8; HEAD],
+    /// Bytes of the head that have come.
+    of_head: usize,
     announced: usize,
     received: usize,
     begun: Option<Instant>,
@@ -72,10 +74,11 @@ impl Message {
         let mut ended = false;
         while !bytes.is_empty() {
             self.begun.get_or_insert_with(Instant::now);
-            let missing = (HEAD - self.head.len()).min(bytes.len());
+            let missing = (HEAD - self.of_head).min(bytes.len());
             let (head, rest) = bytes.split_at(missing);
-            self.head.extend_from_slice(head);
-            let [_, a, b, c, d] = self.head[..] else {
+            self.head[self.of_head..][..missing].copy_from_slice(head);
+            self.of_head += missing;
+            let [_, a, b, c, d] = self.head[..self.of_head] else {
                 break;
             };
             self.announced = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -94,7 +97,7 @@ impl Message {
 impl Message {
     /// What of it has come: its head, and bytes behind that.
     pub(crate) fn progress(&self) -> (&[u8], usize) {
-        (&self.head, self.received)
+        (&self.head[..self.of_head], self.received)
     }
 }
 

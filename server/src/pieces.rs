@@ -106,10 +106,10 @@ mod tests {
             ..AgentTask::default()
         };
         AgentMessage {
-            kind: Some(Kind::Register(Register {
+            kind: Some(Kind::Register(Box::new(Register {
                 tasks: vec![task; 3],
                 ..Register::default()
-            })),
+            }))),
         }
     }
 

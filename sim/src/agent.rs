@@ -277,7 +277,7 @@ impl Agent {
             }),
             Kind::Pong(link::Pong { connected: false }),
             Kind::Attach(link::Attach::default()),
-            Kind::Register(link::Register::default()),
+            Kind::Register(Box::default()),
         ];
         let conns: Vec<Conn> = process.links.values().copied().collect();
         for conn in conns {

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use prost::Message;
 use tepui_model::{
-    id::{AgentId, ExecutorId, FrameworkId, TaskId},
+    id::{AgentId, ExecutorId, FrameworkId},
     log::{self, operation::Kind},
+    records::Malformed,
     time::ClusterTime,
     wire::{
         TaskState,
@@ -17,7 +18,12 @@ use tepui_model::{
     },
 };
 
-use crate::state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION};
+use crate::{
+    command::Command,
+    encoded::{self, EncodedEntry, Launch, Named, Routine, Update},
+    state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION},
+    task::{Status, Task},
+};
 
 /// Why a replica must stop: going on would make it differ from the others.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +45,7 @@ pub enum ApplyError {
     },
     /// The bytes of an entry are no entry.
     #[error("log entry cannot be decoded")]
-    Malformed(#[source] prost::DecodeError),
+    Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// This replica's rows are not the leader's.
     #[error(
         "state differs from the leader's: hash {found:016x} where the log says {expected:016x}; this replica's rows must be replaced by another's"
@@ -52,13 +58,25 @@ pub enum ApplyError {
     },
 }
 
+impl From<prost::DecodeError> for ApplyError {
+    fn from(error: prost::DecodeError) -> ApplyError {
+        ApplyError::Malformed(error.into())
+    }
+}
+
+impl From<Malformed> for ApplyError {
+    fn from(error: Malformed) -> ApplyError {
+        ApplyError::Malformed(error.into())
+    }
+}
+
 /// Decodes the bytes of a log entry. Payloads are copied out of `bytes`: rows live long, and a
 /// slice of a few bytes would keep the whole entry in memory.
 ///
 /// # Errors
 /// The bytes are no entry ([`ApplyError::Malformed`]).
 pub fn decode_entry(bytes: &[u8]) -> Result<log::Entry, ApplyError> {
-    log::Entry::decode(bytes).map_err(ApplyError::Malformed)
+    Ok(log::Entry::decode(bytes)?)
 }
 
 /// Whether a task in this state (a number of `mesos.v1.TaskState`) will never run again.
@@ -98,37 +116,56 @@ impl ClusterState {
         Ok(())
     }
 
-    /// As [`ClusterState::apply_entry`] for an entry that nobody else needs: the rows of tasks
-    /// that it brings are kept, where that copies them.
+    /// As [`ClusterState::apply_entry`], for an entry as the log has it. `see` is shown operations with their numbers
+    /// in the entry and the state right before them, but for the life of tasks with which all is well: launches, updates
+    /// to STARTING, RUNNING and FINISHED, acknowledgements, removals and confirmed commands. These are not even decoded.
     ///
     /// # Errors
     /// As there.
-    pub fn take_entry(&mut self, entry: log::Entry) -> Result<(), ApplyError> {
-        self.take_entry_seen(entry, |_, _, _| {})
-    }
-
-    /// The same for somebody who looks at each operation, with its number in the entry and the
-    /// state right before it.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn take_entry_seen(
+    pub fn apply_encoded(
         &mut self,
-        entry: log::Entry,
+        entry: &EncodedEntry<'_>,
         mut see: impl FnMut(&ClusterState, usize, &Kind),
     ) -> Result<(), ApplyError> {
-        self.compare_hash(&entry)?;
-        for (number, operation) in entry.operations.into_iter().enumerate() {
+        self.compare_hash(&entry.head)?;
+        for (number, bytes) in entry.operations().enumerate() {
+            if let Some(routine) = Routine::read(bytes)?.filter(goes_well) {
+                self.apply_routine(routine)?;
+                continue;
+            }
+            let operation = log::Operation::decode(bytes)?;
             if let Some(kind) = &operation.kind {
                 see(self, number, kind);
             }
-            match operation.kind {
-                Some(Kind::LaunchTask(it)) => self.launch_task(*it),
-                Some(Kind::UpdateTask(it)) => self.update_task(*it),
-                kind => self.apply(&log::Operation { kind })?,
-            }
+            self.apply(&operation)?;
         }
-        self.advance(ClusterTime(entry.cluster_time_ns));
+        self.advance(ClusterTime(entry.head.cluster_time_ns));
+        Ok(())
+    }
+
+    /// [`ClusterState::apply`] for who decides: the operation is also appended to the bytes of a `tepui.log.v1.Entry`.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn record(
+        &mut self,
+        operation: &log::Operation,
+        entry: &mut Vec<u8>,
+    ) -> Result<(), ApplyError> {
+        match Routine::read(encoded::append(operation, entry))? {
+            Some(routine) => self.apply_routine(routine),
+            None => self.apply(operation),
+        }
+    }
+
+    fn apply_routine(&mut self, routine: Routine<'_>) -> Result<(), ApplyError> {
+        match routine {
+            Routine::Launch(it) => self.launch_task(&it)?,
+            Routine::Update(it) => self.update_task(&it)?,
+            Routine::Acknowledge { task, uuid } => self.acknowledge_task(task, uuid),
+            Routine::Remove(it) => self.complete_task(it.framework_id, it.task_id, |_| ()),
+            Routine::Confirm { agent_id, up_to } => self.take_commands(agent_id, up_to),
+        }
         Ok(())
     }
 
@@ -184,12 +221,11 @@ impl ClusterState {
             Kind::SetAgentResources(it) => self.edit_agent(&it.agent_id, |row| {
                 row.total.clone_from(&it.total);
             }),
-            Kind::ConfirmCommands(it) => self.take_commands(&it.agent_id, it.up_to),
             Kind::SetAgentActivation(it) => self.edit_agent(&it.agent_id, |row| {
                 row.deactivated = it.deactivated;
                 row.drain.clone_from(&it.drain);
             }),
-            Kind::AddCommand(it) => self.add_command(&it.agent_id, it.command.clone()),
+            Kind::AddCommand(it) => self.add_decoded_command(&it.agent_id, it.command.as_ref())?,
             Kind::PutFramework(it) => self.admit_framework(it),
             Kind::FrameworkConnected(it) => {
                 self.edit_framework(&it.framework_id, |row| {
@@ -208,13 +244,12 @@ impl ClusterState {
             Kind::SetSuppressed(it) => self.edit_framework(&it.framework_id, |row| {
                 row.suppressed_roles.clone_from(&it.suppressed_roles);
             }),
-            Kind::LaunchTask(it) => self.launch_task((**it).clone()),
-            Kind::UpdateTask(it) => self.update_task((**it).clone()),
-            Kind::AcknowledgeTask(it) => self.acknowledge_task(it),
-            Kind::RemoveTask(it) => {
-                self.complete_task(&framework(&it.framework_id), &task(&it.task_id), |_| ());
-            }
-            Kind::KillTask(it) => self.kill_task(it),
+            Kind::LaunchTask(_)
+            | Kind::UpdateTask(_)
+            | Kind::AcknowledgeTask(_)
+            | Kind::RemoveTask(_)
+            | Kind::ConfirmCommands(_) => self.record(operation, &mut Vec::new())?,
+            Kind::KillTask(it) => self.kill_task(it)?,
             Kind::RemoveExecutor(it) => self.take_executor(
                 &framework(&it.framework_id),
                 &agent(&it.agent_id),
@@ -325,7 +360,8 @@ impl ClusterState {
             .map(|(framework, task, _)| (framework.clone(), task.clone()))
             .collect();
         for (framework, task) in tasks {
-            self.complete_task(&framework, &task, |row| end_task(row, || status(id)));
+            let end = |row: &mut Task| end_task(row, || status(id));
+            self.complete_task(framework.as_str(), task.as_str(), end);
         }
         let executors: Vec<_> = self
             .executors_of_agent(id)
@@ -343,16 +379,26 @@ impl ClusterState {
         }
     }
 
-    fn add_command(&mut self, id: &str, command: Option<log::Command>) {
-        let Some(command) = command else { return };
+    fn add_command(&mut self, id: &AgentId, command: Command) {
         // Commands of an agent that is not there would never be confirmed.
         if !self.agents.contains_key(id) {
             return;
         }
-        self.edit_agent(id, |row| {
+        self.edit_agent(id.as_str(), |row| {
             row.last_command = row.last_command.max(command.sequence);
         });
         self.put_command(id, Arc::new(command));
+    }
+
+    fn add_decoded_command(
+        &mut self,
+        id: &str,
+        command: Option<&log::Command>,
+    ) -> Result<(), Malformed> {
+        if let Some(command) = command {
+            self.add_command(&agent(id), Command::read(&command.encode_to_vec())?);
+        }
+        Ok(())
     }
 
     // ------------------------------------------------------------ frameworks
@@ -437,7 +483,7 @@ impl ClusterState {
             .map(|(task, _)| task.clone())
             .collect();
         for task in tasks {
-            self.take_task(id, &task);
+            self.take_task(id.as_str(), task.as_str());
         }
         self.drop_of_framework(id);
         self.take_framework(id);
@@ -445,62 +491,65 @@ impl ClusterState {
 
     // ------------------------------------------------------------ tasks
 
-    fn launch_task(&mut self, it: log::LaunchTask) {
-        if let Some(mut row) = it.executor {
+    fn launch_task(&mut self, it: &Launch<'_>) -> Result<(), ApplyError> {
+        if let Some(row) = it.executor {
+            let mut row = log::Executor::decode(row)?;
             // Who decodes keeps room for more.
             row.resources.shrink_to_fit();
             self.put_executor(Arc::new(row));
         }
-        if let Some(mut row) = it.task {
-            row.resources.shrink_to_fit();
+        if let Some(row) = it.task {
+            let mut row = Task::read(row, self)?;
             // Rings are entered by UpdateTask and RemoveTask alone.
             row.completed = false;
             row.unreachable = false;
             row.ring_sequence = 0;
-            let row = Arc::new(row);
-            self.put_task(row.clone());
-            self.add_command(&row.agent_id, it.command);
+            if let Some(command) = it.command {
+                self.add_command(&row.agent_id, Command::read(command)?);
+            }
+            self.put_task(Arc::new(row));
         }
+        Ok(())
     }
 
-    fn update_task(&mut self, it: log::UpdateTask) {
-        let (framework, task) = (&it.framework_id, &it.task_id);
+    fn update_task(&mut self, it: &Update<'_>) -> Result<(), Malformed> {
+        let (framework, task) = (it.task.framework_id, it.task.task_id);
         if let Some(status) = it.status {
+            let status = Status::read(status)?;
             let row = self.edit_task(framework, task, |row| {
                 row.state = it.latest_state.unwrap_or(status.state);
                 // Statuses that masters make have no uuid and wait for no acknowledgement.
                 if !status.uuid.is_empty() {
                     row.forwarded_state = Some(status.state);
-                    row.forwarded_uuid = status.uuid.clone();
+                    row.forwarded_uuid = status.uuid.into();
                 }
-                push_status(row, status);
+                row.push_status(&status);
             });
             // Nearly always. It is not looked for again then.
             if row.is_none_or(|row| row.unreachable == it.unreachable) {
-                return;
+                return Ok(());
             }
         }
         self.set_unreachable(framework, task, it.unreachable);
+        Ok(())
     }
 
-    fn acknowledge_task(&mut self, it: &log::AcknowledgeTask) {
-        let (framework, task) = (&it.framework_id, &it.task_id);
+    fn acknowledge_task(&mut self, it: Named<'_>, uuid: &[u8]) {
         // An acknowledgement that was overtaken by a newer status acknowledges nothing.
-        let waits = |row: &log::Task| row.forwarded_uuid == it.uuid && !it.uuid.is_empty();
-        self.edit_task_if(framework, task, waits, |row| {
+        let waits = |row: &Task| *row.forwarded_uuid == *uuid && !uuid.is_empty();
+        self.edit_task_if(it.framework_id, it.task_id, waits, |row| {
             row.forwarded_state = None;
-            row.forwarded_uuid = bytes::Bytes::new();
+            row.forwarded_uuid = Box::default();
         });
     }
 
-    fn kill_task(&mut self, it: &log::KillTask) {
+    fn kill_task(&mut self, it: &log::KillTask) -> Result<(), Malformed> {
         let (framework, task) = (&it.framework_id, &it.task_id);
-        let Some(row) = self.row_of_task(framework, task) else {
-            return;
+        let Some(row) = self.edit_task(framework, task, |row| row.kill_intended = true) else {
+            return Ok(());
         };
         let agent = row.agent_id.clone();
-        self.edit_task(framework, task, |row| row.kill_intended = true);
-        self.add_command(&agent, it.command.clone());
+        self.add_decoded_command(agent.as_str(), it.command.as_ref())
     }
 
     // ------------------------------------------------------------ the operator's settings
@@ -532,32 +581,30 @@ fn framework(id: &str) -> FrameworkId {
     id.into()
 }
 
-fn task(id: &str) -> TaskId {
-    id.into()
-}
-
-/// The history keeps the newest status of a run of equal states, as Mesos does.
-fn push_status(row: &mut log::Task, status: log::TaskStatus) {
-    if row
-        .statuses
-        .last()
-        .is_some_and(|it| it.state == status.state)
-    {
-        row.statuses.pop();
-    }
-    // Most tasks stay with one or two; room for more would be most of what their rows take.
-    row.statuses.reserve_exact(1);
-    row.statuses.push(status);
+/// Whether an operation says nothing but that a task goes its way.
+fn goes_well(routine: &Routine<'_>) -> bool {
+    let Routine::Update(update) = routine else {
+        return true;
+    };
+    let status = update.status.and_then(|it| Status::read(it).ok());
+    status.is_some_and(|it| {
+        use TaskState::{TaskFinished, TaskRunning, TaskStarting};
+        matches!(
+            TaskState::try_from(it.state),
+            Ok(TaskStarting | TaskRunning | TaskFinished)
+        )
+    })
 }
 
 /// Ends a task by what happened around it, unless it ended on its own before.
-fn end_task(row: &mut log::Task, status: impl FnOnce() -> log::TaskStatus) {
+fn end_task(row: &mut Task, status: impl FnOnce() -> log::TaskStatus) {
     if is_terminal(row.state) {
         return;
     }
-    let status = status();
+    let status = status().encode_to_vec();
+    let status = Status::read(&status).expect("what was just encoded can be read");
     row.state = status.state;
-    push_status(row, status);
+    row.push_status(&status);
 }
 
 fn end(state: TaskState, reason: Reason, wall: f64, message: String) -> log::TaskStatus {

@@ -11,7 +11,7 @@ use tepui_model::{
     log,
 };
 
-use crate::{ledger::Slot, state::ClusterState, table::Table};
+use crate::{ledger::Slot, state::ClusterState, table::Table, task::Task};
 
 /// A row that came, went or changed. One that was put anew with the same content counts as well.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl ClusterState {
     pub fn changed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, TaskId, log::Task>)> {
+    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, TaskId, Task>)> {
         changes_within(&before.tasks, &self.tasks)
     }
 
@@ -107,7 +107,7 @@ impl ClusterState {
     pub fn changed_completed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, u64, log::Task>)> {
+    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, u64, Task>)> {
         changes_within(&before.completed_tasks, &self.completed_tasks)
     }
 

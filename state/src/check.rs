@@ -1,7 +1,5 @@
 //! What must hold of every state, for tests and simulations.
 
-use prost::Message;
-
 use crate::{
     ledger::row_hash,
     state::{
@@ -72,7 +70,7 @@ impl ClusterState {
             }
         }
         for (framework, task, row) in self.tasks() {
-            let agent = row.agent_id.as_str().into();
+            let agent = row.agent_id.clone();
             let tasks = indexes.tasks_by_agent.entry(agent).or_default();
             tasks.insert((framework.clone(), task.clone()));
             if row.unreachable {

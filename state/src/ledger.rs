@@ -67,9 +67,9 @@ pub(crate) trait AnySlot {
     fn set_hash(&mut self, hash: u64);
 }
 
-impl<V: Message + 'static> AnySlot for Slot<V> {
+impl<V: AnyRow + 'static> AnySlot for Slot<V> {
     fn encode(&self) -> Vec<u8> {
-        self.row.encode_to_vec()
+        self.row.encode_row()
     }
 
     fn share(&self) -> SharedRow {
@@ -165,7 +165,7 @@ impl Ledger {
         key: impl FnOnce() -> RowKey,
     ) -> Arc<V> {
         let old = std::mem::replace(&mut slot.row, row);
-        self.note(slot, key);
+        self.note(slot, |_| key());
         old
     }
 
@@ -177,11 +177,11 @@ impl Ledger {
         change: impl FnOnce(&mut V),
     ) {
         change(Arc::make_mut(&mut slot.row));
-        self.note(slot, key);
+        self.note(slot, |_| key());
     }
 
     /// The row is not what it was.
-    fn note<V>(&mut self, slot: &mut Slot<V>, key: impl FnOnce() -> RowKey) {
+    pub(crate) fn note<V>(&mut self, slot: &mut Slot<V>, key: impl FnOnce(&V) -> RowKey) {
         if self.stopped {
             return;
         }
@@ -193,7 +193,7 @@ impl Ledger {
         if !was_hashed && dirty.is_none() {
             return;
         }
-        let key = key();
+        let key = key(&slot.row);
         if let Some(dirty) = dirty {
             slot.page = dirty.page;
             slot.is_new = false;

@@ -1,10 +1,11 @@
 //! The replicated state of a cluster: rows, and the operations that change them.
 //!
 //! Every master holds a [`ClusterState`] that committed log entries move
-//! ([`ClusterState::take_entry`]); the leader's machine holds a second one, born from
-//! a [`Clone`] of the first, which it moves at once with every [`ClusterState::apply`].
+//! ([`ClusterState::apply_encoded`]); the leader's machine holds a second one, born from
+//! a [`Clone`] of the first, which it moves at once with every [`ClusterState::record`].
 //! Rows are the protobuf messages of `tepui.log.v1`, shared by `Arc` in tables that share
-//! their nodes: a copy of the whole state costs next to nothing, however large it is.
+//! their nodes: a copy of the whole state costs next to nothing, however large it is. Those of which
+//! there are many, [`Task`] and [`Command`], stay encoded.
 //!
 //! Rows reach the disk behind the log: [`ClusterState::take_dirty`] hands out what
 //! changed since it was called last, [`ClusterState::load`] rebuilds a state from rows.
@@ -25,20 +26,26 @@ pub use tepui_model as model;
 mod apply;
 mod changes;
 mod check;
+mod command;
+mod encoded;
 mod key;
 mod ledger;
 mod load;
 mod put;
 mod state;
 mod table;
+mod task;
 mod variables;
 
 pub use apply::{ApplyError, decode_entry, is_terminal};
 pub use changes::Change;
+pub use command::Command;
+pub use encoded::EncodedEntry;
 pub use key::{KeyError, RowKey};
 pub use load::{DirtyRows, LoadError};
 pub use state::{
     ClusterState, LEAVING, MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS,
     MAX_UNREACHABLE_TASKS, STEPS_VERSION, SYNTHETIC_VERSION, VERSION, is_leaving,
 };
+pub use task::{Status, Task};
 pub use variables::{MAX_RECENT_WRITES, Owner, ROW_OVERHEAD, variable_bytes};

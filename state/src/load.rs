@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use tepui_model::{log, wire::quota::QuotaConfig};
+use tepui_model::{log, records::Malformed, wire::quota::QuotaConfig};
 
 use crate::{
+    command::Command,
     key::{KeyError, RowKey},
     ledger::SharedRow,
     state::ClusterState,
+    task::Task,
 };
 
 /// Why rows are not a state.
@@ -25,7 +27,7 @@ pub enum LoadError {
         key: RowKey,
         /// What is wrong with its bytes.
         #[source]
-        source: prost::DecodeError,
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Rows of a cluster that has gone on to a version which this release does not know.
     #[error(
@@ -130,9 +132,21 @@ impl ClusterState {
 
     fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         fn decode<M: Message + Default>(key: &RowKey, bytes: &[u8]) -> Result<Arc<M>, LoadError> {
-            M::decode(bytes).map(Arc::new).map_err(|source| {
-                let key = key.clone();
-                LoadError::Row { key, source }
+            M::decode(bytes).map(Arc::new).map_err(|it| LoadError::Row {
+                key: key.clone(),
+                source: it.into(),
+            })
+        }
+        // Rows that stay encoded are not looked into again, and a disk may have damaged them.
+        fn checked<M: Message + Default, R>(
+            key: &RowKey,
+            bytes: &[u8],
+            row: Result<R, Malformed>,
+        ) -> Result<Arc<R>, LoadError> {
+            decode::<M>(key, bytes)?;
+            row.map(Arc::new).map_err(|it| LoadError::Row {
+                key: key.clone(),
+                source: it.into(),
             })
         }
         let found = match &key {
@@ -148,9 +162,9 @@ impl ClusterState {
                 found
             }
             RowKey::Command(agent, _) => {
-                let row: Arc<log::Command> = decode(&key, bytes)?;
+                let row = checked::<log::Command, _>(&key, bytes, Command::read(bytes))?;
                 let found = RowKey::Command(agent.clone(), row.sequence);
-                self.put_command(agent.as_str(), row);
+                self.put_command(agent, row);
                 found
             }
             RowKey::Framework(_) => {
@@ -160,18 +174,14 @@ impl ClusterState {
                 found
             }
             RowKey::Task(..) => {
-                let row: Arc<log::Task> = decode(&key, bytes)?;
-                let found = RowKey::Task(
-                    row.framework_id.as_str().into(),
-                    row.task_id.as_str().into(),
-                );
+                let row = checked::<log::Task, _>(&key, bytes, Task::read(bytes, self))?;
+                let found = RowKey::Task(row.framework_id.clone(), row.task_id.clone());
                 self.put_task(row);
                 found
             }
             RowKey::CompletedTask(..) => {
-                let row: Arc<log::Task> = decode(&key, bytes)?;
-                let found =
-                    RowKey::CompletedTask(row.framework_id.as_str().into(), row.ring_sequence);
+                let row = checked::<log::Task, _>(&key, bytes, Task::read(bytes, self))?;
+                let found = RowKey::CompletedTask(row.framework_id.clone(), row.ring_sequence);
                 self.put_completed_task(row);
                 found
             }

@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use prost::Message;
 use tepui_model::{
-    id::{AgentId, ExecutorId, FrameworkId, TaskId},
+    id::{AgentId, ExecutorId, FrameworkId},
     log,
     wire::quota::QuotaConfig,
 };
 
 use crate::{
+    command::Command,
     key::RowKey,
     ledger::{Ledger, Slot},
     state::{
@@ -19,6 +19,7 @@ use crate::{
         MAX_UNREACHABLE_TASKS,
     },
     table::{Set, Table},
+    task::{Ids, Task},
 };
 
 /// Puts a row into a table and returns the one it replaces.
@@ -69,6 +70,23 @@ fn next_place<V>(ring: Option<&Table<u64, V>>) -> u64 {
         .map_or(1, |(place, _)| place.saturating_add(1))
 }
 
+fn key_of_task(row: &Task) -> RowKey {
+    RowKey::Task(row.framework_id.clone(), row.task_id.clone())
+}
+
+/// Tasks have the texts that are the keys of their frameworks and agents: held once, and compared by address.
+impl Ids for ClusterState {
+    fn framework(&self, id: &str) -> FrameworkId {
+        let known = self.frameworks.get_key_value(id);
+        known.map_or_else(|| id.into(), |(it, _)| it.clone())
+    }
+
+    fn agent(&self, id: &str) -> AgentId {
+        let known = self.agents.get_key_value(id);
+        known.map_or_else(|| id.into(), |(it, _)| it.clone())
+    }
+}
+
 impl ClusterState {
     pub(crate) fn edit_cluster(&mut self, change: impl FnOnce(&mut log::Cluster)) {
         let name = || RowKey::Cluster;
@@ -102,11 +120,11 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn put_command(&mut self, agent: &str, row: Arc<log::Command>) {
+    pub(crate) fn put_command(&mut self, agent: &AgentId, row: Arc<Command>) {
         let sequence = row.sequence;
-        let table = table_of(&mut self.commands, agent);
+        let table = self.commands.entry(agent.clone()).or_default();
         put(&mut self.ledger, table, sequence, row, |sequence| {
-            RowKey::Command(agent.into(), sequence)
+            RowKey::Command(agent.clone(), sequence)
         });
     }
 
@@ -115,15 +133,18 @@ impl ClusterState {
         let Some(table) = self.commands.get_mut(agent) else {
             return;
         };
-        let done: Vec<u64> = table.range(..=up_to).map(|(it, _)| *it).collect();
-        for sequence in done {
-            if let Some(slot) = table.remove(&sequence) {
-                let name = || RowKey::Command(agent.into(), sequence);
-                self.ledger.removed(&slot, name);
-            }
+        let mut done = Vec::new();
+        for (sequence, slot) in table.range(..=up_to) {
+            let name = || RowKey::Command(agent.into(), *sequence);
+            self.ledger.removed(slot, name);
+            done.push(*sequence);
         }
-        if table.is_empty() {
+        if done.len() == table.len() {
             self.commands.remove(agent);
+            return;
+        }
+        for sequence in done {
+            table.remove(&sequence);
         }
     }
 
@@ -170,22 +191,15 @@ impl ClusterState {
         }
     }
 
-    /// An id for keys, shared with the framework's own row: tasks have theirs in several.
-    fn framework_id(&self, id: &str) -> FrameworkId {
-        match self.frameworks.get_key_value(id) {
-            Some((known, _)) => known.clone(),
-            None => id.into(),
-        }
-    }
-
     // ------------------------------------------------------------ tasks
 
-    pub(crate) fn put_task(&mut self, row: Arc<log::Task>) {
-        let framework = self.framework_id(&row.framework_id);
-        let task = TaskId::from(row.task_id.as_str());
-        self.take_task(&framework, &task);
-        table_of(&mut self.indexes.tasks_by_agent, &row.agent_id)
-            .insert((framework.clone(), task.clone()));
+    pub(crate) fn put_task(&mut self, row: Arc<Task>) {
+        let (framework, task) = (row.framework_id.clone(), row.task_id.clone());
+        let slot = self.ledger.add(row.clone(), || key_of_task(&row));
+        let rows = self.tasks.entry(framework.clone()).or_default();
+        if let Some(old) = rows.insert(task.clone(), slot) {
+            self.forget_task(&old);
+        }
         if row.unreachable {
             self.indexes
                 .unreachable_tasks
@@ -193,9 +207,8 @@ impl ClusterState {
                 .or_default()
                 .insert(row.ring_sequence, task.clone());
         }
-        let name = || RowKey::Task(framework.clone(), task.clone());
-        let slot = self.ledger.add(row, name);
-        self.tasks.entry(framework).or_default().insert(task, slot);
+        let of_agent = self.indexes.tasks_by_agent.entry(row.agent_id.clone());
+        of_agent.or_default().insert((framework, task));
     }
 
     /// `change` leaves the ids, `unreachable` and `ring_sequence` alone. The row as it is then.
@@ -203,8 +216,8 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        change: impl FnOnce(&mut log::Task),
-    ) -> Option<&log::Task> {
+        change: impl FnOnce(&mut Task),
+    ) -> Option<&Task> {
         self.edit_task_if(framework, task, |_| true, change)
     }
 
@@ -213,13 +226,13 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        is_meant: impl FnOnce(&log::Task) -> bool,
-        change: impl FnOnce(&mut log::Task),
-    ) -> Option<&log::Task> {
+        is_meant: impl FnOnce(&Task) -> bool,
+        change: impl FnOnce(&mut Task),
+    ) -> Option<&Task> {
         let slot = self.tasks.get_mut(framework)?.get_mut(task)?;
         if is_meant(&slot.row) {
-            let name = || RowKey::Task(framework.into(), task.into());
-            self.ledger.edit(slot, name, change);
+            change(Arc::make_mut(&mut slot.row));
+            self.ledger.note(slot, key_of_task);
         }
         Some(&slot.row)
     }
@@ -242,49 +255,53 @@ impl ClusterState {
         changed.unreachable = to;
         changed.ring_sequence = place;
         self.put_task(row);
-        let framework = self.framework_id(framework);
+        let framework = Ids::framework(self, framework);
         while let Some(ring) = self.indexes.unreachable_tasks.get(&framework)
             && ring.len() > MAX_UNREACHABLE_TASKS
             && let Some((_, oldest)) = ring.get_min()
         {
             let oldest = oldest.clone();
-            self.take_task(&framework, &oldest);
+            self.take_task(framework.as_str(), oldest.as_str());
         }
     }
 
-    pub(crate) fn take_task(
-        &mut self,
-        framework: &FrameworkId,
-        task: &TaskId,
-    ) -> Option<Arc<log::Task>> {
+    pub(crate) fn take_task(&mut self, framework: &str, task: &str) -> Option<Arc<Task>> {
         let rows = self.tasks.get_mut(framework)?;
         let slot = rows.remove(task)?;
         if rows.is_empty() {
             self.tasks.remove(framework);
         }
-        let key = (framework.clone(), task.clone());
-        unindex(&mut self.indexes.tasks_by_agent, &slot.row.agent_id, &key);
-        if slot.row.unreachable
-            && let Some(ring) = self.indexes.unreachable_tasks.get_mut(framework)
+        self.forget_task(&slot);
+        Some(slot.row)
+    }
+
+    /// Takes a task that has left its table out of indexes and books.
+    fn forget_task(&mut self, slot: &Slot<Task>) {
+        let row = &slot.row;
+        let key = (row.framework_id.clone(), row.task_id.clone());
+        unindex(
+            &mut self.indexes.tasks_by_agent,
+            row.agent_id.as_str(),
+            &key,
+        );
+        if row.unreachable
+            && let Some(ring) = self.indexes.unreachable_tasks.get_mut(&row.framework_id)
         {
-            ring.remove(&slot.row.ring_sequence);
+            ring.remove(&row.ring_sequence);
             if ring.is_empty() {
-                self.indexes.unreachable_tasks.remove(framework);
+                self.indexes.unreachable_tasks.remove(&row.framework_id);
             }
         }
-        let (framework, task) = key;
-        let name = || RowKey::Task(framework, task);
-        self.ledger.removed(&slot, name);
-        Some(slot.row)
+        self.ledger.removed(slot, || RowKey::Task(key.0, key.1));
     }
 
     /// Moves a task into its framework's ring of completed tasks, whose oldest is forgotten when
     /// it is full.
     pub(crate) fn complete_task(
         &mut self,
-        framework: &FrameworkId,
-        task: &TaskId,
-        change: impl FnOnce(&mut log::Task),
+        framework: &str,
+        task: &str,
+        change: impl FnOnce(&mut Task),
     ) {
         let place = next_place(self.completed_tasks.get(framework));
         self.complete_task_at(framework, task, place, change);
@@ -292,29 +309,25 @@ impl ClusterState {
 
     /// [`Self::complete_task`] of everything that a framework has, by id. Of a hundred thousand tasks the
     /// ring would forget nearly all at once: these do not come into it.
-    pub(crate) fn complete_tasks(
-        &mut self,
-        framework: &FrameworkId,
-        change: impl Fn(&mut log::Task),
-    ) {
+    pub(crate) fn complete_tasks(&mut self, framework: &FrameworkId, change: impl Fn(&mut Task)) {
         let tasks = self.tasks_of_framework(framework);
         let tasks: Vec<_> = tasks.map(|(task, _)| task.clone()).collect();
         let place = next_place(self.completed_tasks.get(framework));
         let (forgotten, kept) = tasks.split_at(tasks.len().saturating_sub(MAX_COMPLETED_TASKS));
         for task in forgotten {
-            self.take_task(framework, task);
+            self.take_task(framework.as_str(), task.as_str());
         }
         for (place, task) in (place + forgotten.len() as u64..).zip(kept) {
-            self.complete_task_at(framework, task, place, &change);
+            self.complete_task_at(framework.as_str(), task.as_str(), place, &change);
         }
     }
 
     fn complete_task_at(
         &mut self,
-        framework: &FrameworkId,
-        task: &TaskId,
+        framework: &str,
+        task: &str,
         place: u64,
-        change: impl FnOnce(&mut log::Task),
+        change: impl FnOnce(&mut Task),
     ) {
         let Some(mut row) = self.take_task(framework, task) else {
             return;
@@ -324,8 +337,9 @@ impl ClusterState {
         completed.completed = true;
         completed.unreachable = false;
         completed.ring_sequence = place;
+        let framework = row.framework_id.clone();
         self.put_completed_task(row);
-        self.trim_completed_tasks(framework);
+        self.trim_completed_tasks(&framework);
     }
 
     /// Forgets the oldest of a framework's completed tasks while there are too many. The newest
@@ -359,8 +373,8 @@ impl ClusterState {
         bytes.copied().unwrap_or(0)
     }
 
-    pub(crate) fn put_completed_task(&mut self, row: Arc<log::Task>) {
-        let framework = self.framework_id(&row.framework_id);
+    pub(crate) fn put_completed_task(&mut self, row: Arc<Task>) {
+        let framework = row.framework_id.clone();
         let place = row.ring_sequence;
         self.take_completed_task(&framework, place);
         *self

@@ -10,9 +10,11 @@ use tepui_model::{
 };
 
 use crate::{
+    command::Command,
     key::RowKey,
-    ledger::{AnySlot, Ledger, Slot, row_hash},
+    ledger::{AnyRow, AnySlot, Ledger, Slot, row_hash},
     table::{Iter, Set, Table},
+    task::Task,
     variables::Variables,
 };
 
@@ -42,11 +44,11 @@ pub const MAX_UNREACHABLE_TASKS: usize = 1000;
 pub struct ClusterState {
     pub(crate) cluster: Slot<log::Cluster>,
     pub(crate) agents: Table<AgentId, Slot<log::Agent>>,
-    pub(crate) commands: Table<AgentId, Table<u64, Slot<log::Command>>>,
+    pub(crate) commands: Table<AgentId, Table<u64, Slot<Command>>>,
     // Live and completed.
     pub(crate) frameworks: Table<FrameworkId, Slot<log::Framework>>,
-    pub(crate) tasks: Table<FrameworkId, Table<TaskId, Slot<log::Task>>>,
-    pub(crate) completed_tasks: Table<FrameworkId, Table<u64, Slot<log::Task>>>,
+    pub(crate) tasks: Table<FrameworkId, Table<TaskId, Slot<Task>>>,
+    pub(crate) completed_tasks: Table<FrameworkId, Table<u64, Slot<Task>>>,
     pub(crate) executors: Table<AgentId, Table<(FrameworkId, ExecutorId), Slot<log::Executor>>>,
     pub(crate) operations: Table<Arc<str>, Slot<log::OfferOperation>>,
     pub(crate) weights: Table<Arc<str>, Slot<log::Weight>>,
@@ -162,11 +164,15 @@ impl ClusterState {
     }
 
     /// Commands that the agent has not confirmed, oldest first.
-    pub fn pending_commands(
-        &self,
-        agent: &AgentId,
-    ) -> impl Iterator<Item = &Arc<log::Command>> + use<'_> {
-        rows(self.commands.get(agent)).map(|(_, row)| row)
+    pub fn pending_commands(&self, agent: &AgentId) -> impl Iterator<Item = &Command> + use<'_> {
+        rows(self.commands.get(agent)).map(|(_, row)| &**row)
+    }
+
+    /// The oldest of them that says just this. None is decoded for that.
+    pub fn pending_command(&self, agent: &AgentId, kind: &log::command::Kind) -> Option<&Command> {
+        let mut wanted = Vec::new();
+        kind.encode(&mut wanted);
+        self.pending_commands(agent).find(|it| *it.kind == wanted)
     }
 
     /// Number of commands that the agent has not confirmed.
@@ -178,6 +184,11 @@ impl ClusterState {
 
     /// A framework, live or completed (see its `completed` field).
     pub fn framework(&self, framework: &FrameworkId) -> Option<&Arc<log::Framework>> {
+        self.frameworks.get(framework).map(|it| &it.row)
+    }
+
+    /// The same by the text of its id.
+    pub fn framework_named(&self, framework: &str) -> Option<&Arc<log::Framework>> {
         self.frameworks.get(framework).map(|it| &it.row)
     }
 
@@ -203,16 +214,17 @@ impl ClusterState {
     // ------------------------------------------------------------ tasks
 
     /// A task that is not completed; it may be unreachable.
-    pub fn task(&self, framework: &FrameworkId, task: &TaskId) -> Option<&Arc<log::Task>> {
+    pub fn task(&self, framework: &FrameworkId, task: &TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(framework)?.get(task).map(|it| &it.row)
     }
 
-    pub(crate) fn row_of_task(&self, framework: &str, task: &str) -> Option<&Arc<log::Task>> {
+    /// The same by the texts of its ids.
+    pub fn task_named(&self, framework: &str, task: &str) -> Option<&Arc<Task>> {
         self.tasks.get(framework)?.get(task).map(|it| &it.row)
     }
 
     /// Every task that is not completed, unreachable ones included, by framework and id.
-    pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<log::Task>)> {
+    pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<Task>)> {
         self.tasks.iter().flat_map(|(framework, tasks)| {
             tasks
                 .iter()
@@ -224,7 +236,7 @@ impl ClusterState {
     pub fn tasks_of_framework(
         &self,
         framework: &FrameworkId,
-    ) -> impl Iterator<Item = (&TaskId, &Arc<log::Task>)> + use<'_> {
+    ) -> impl Iterator<Item = (&TaskId, &Arc<Task>)> + use<'_> {
         rows(self.tasks.get(framework))
     }
 
@@ -233,7 +245,7 @@ impl ClusterState {
         &self,
         framework: &FrameworkId,
         after: Option<&TaskId>,
-    ) -> impl Iterator<Item = (&TaskId, &Arc<log::Task>)> + use<'_> {
+    ) -> impl Iterator<Item = (&TaskId, &Arc<Task>)> + use<'_> {
         let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(it.clone()));
         let table = self.tasks.get(framework).into_iter();
         table
@@ -245,7 +257,7 @@ impl ClusterState {
     pub fn tasks_of_agent(
         &self,
         agent: &AgentId,
-    ) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<log::Task>)> + use<'_> {
+    ) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<Task>)> + use<'_> {
         self.indexes
             .tasks_by_agent
             .get(agent)
@@ -264,7 +276,7 @@ impl ClusterState {
     pub fn unreachable_tasks(
         &self,
         framework: &FrameworkId,
-    ) -> impl Iterator<Item = &Arc<log::Task>> + use<'_> {
+    ) -> impl Iterator<Item = &Arc<Task>> + use<'_> {
         let tasks = self.tasks.get(framework);
         self.indexes
             .unreachable_tasks
@@ -278,7 +290,7 @@ impl ClusterState {
     pub fn completed_tasks(
         &self,
         framework: &FrameworkId,
-    ) -> impl ExactSizeIterator<Item = &Arc<log::Task>> + use<'_> {
+    ) -> impl ExactSizeIterator<Item = &Arc<Task>> + use<'_> {
         rows(self.completed_tasks.get(framework)).map(|(_, row)| row)
     }
 
@@ -433,7 +445,7 @@ impl ClusterState {
     }
 
     pub(crate) fn slot(&self, key: &RowKey) -> Option<&dyn AnySlot> {
-        fn any<V: prost::Message + 'static>(slot: Option<&Slot<V>>) -> Option<&dyn AnySlot> {
+        fn any<V: AnyRow + 'static>(slot: Option<&Slot<V>>) -> Option<&dyn AnySlot> {
             slot.map(|it| it as &dyn AnySlot)
         }
         match key {
@@ -463,9 +475,7 @@ impl ClusterState {
     }
 
     fn slot_mut(&mut self, key: &RowKey) -> Option<&mut dyn AnySlot> {
-        fn any<V: prost::Message + 'static>(
-            slot: Option<&mut Slot<V>>,
-        ) -> Option<&mut dyn AnySlot> {
+        fn any<V: AnyRow + 'static>(slot: Option<&mut Slot<V>>) -> Option<&mut dyn AnySlot> {
             slot.map(|it| it as &mut dyn AnySlot)
         }
         match key {

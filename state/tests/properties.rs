@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use tepui_state::{
     ClusterState,
     model::{
+        hash,
         log::{self, operation::Kind},
         time::ClusterTime,
         wire::{self, quota::QuotaConfig},
@@ -145,6 +146,10 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
                 task_id: task(c),
                 agent_id: agent_id.clone(),
                 state: wire::TaskState::TaskStaging.into(),
+                name: "n".repeat((a % 3).into()),
+                task_info_payload: vec![b; c.into()].into(),
+                resources: vec![wire::Resource::default(); (b % 3).into()],
+                wall_launched: wall_time,
                 ..log::Task::default()
             }),
             executor: (c % 2 == 0).then(|| log::Executor {
@@ -276,6 +281,20 @@ fn write_behind(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
     }
 }
 
+// Masters of two releases are in one cluster while it is upgraded. The number is that of a release which kept all rows
+// decoded.
+#[test]
+fn a_long_history_has_the_hashes_that_it_always_had() {
+    let (mut state, mut all, mut random) = (ClusterState::new(), hash::SEED, hash::SEED);
+    for _ in 0..20_000 {
+        random = hash::bytes(random, &[]);
+        let [kind, a, b, c, ..] = random.to_le_bytes();
+        state.apply(&operation((kind, a, b, c))).expect("known");
+        all = hash::bytes(all, &state.hash().to_le_bytes());
+    }
+    assert_eq!(all, 15_094_131_545_556_610_249);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
@@ -353,7 +372,9 @@ proptest! {
                 operations: batch.clone(),
                 ..log::Entry::default()
             };
-            committed.take_entry(entry).expect("known");
+            let bytes = prost::Message::encode_to_vec(&entry);
+            let entry = tepui_state::EncodedEntry::read(&bytes).expect("an entry");
+            committed.apply_encoded(&entry, |_, _, _| {}).expect("known");
             if *shares {
                 committed.share(machine.clone());
             }

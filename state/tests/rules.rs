@@ -132,7 +132,7 @@ fn a_task_lives() {
         update("F", "T", TaskState::TaskFinished, 3, false),
     );
     let task = state.task(&"F".into(), &"T".into()).expect("task");
-    let uuids: Vec<_> = task.statuses.iter().map(|it| it.uuid[0]).collect();
+    let uuids: Vec<_> = task.statuses().map(|it| it.uuid[0]).collect();
     assert_eq!(uuids, [2, 3]);
 
     let remove = log::RemoveTask {
@@ -198,10 +198,15 @@ fn a_framework_is_removed_with_all_it_has() {
     assert_eq!(row.wall_unregistered, Some(5.0));
     assert_eq!(state.executors().count(), 0);
     let tasks: Vec<_> = state.completed_tasks(&"F".into()).cloned().collect();
-    let of = |id: &str| tasks.iter().find(|it| it.task_id == id).expect("task");
+    let of = |id: &str| {
+        tasks
+            .iter()
+            .find(|it| it.task_id.as_str() == id)
+            .expect("task")
+    };
     let killed = of("T");
     assert_eq!(killed.state, TaskState::TaskKilled as i32);
-    let last = killed.statuses.last().expect("status");
+    let last = killed.last_status().expect("status");
     assert_eq!(last.reason, Some(Reason::FrameworkRemoved as i32));
     // What ended on its own keeps its end.
     assert_eq!(of("done").state, TaskState::TaskFailed as i32);
@@ -317,7 +322,10 @@ fn rings_are_bounded() {
     state.check_invariants();
     let mut completed = state.completed_tasks(&"F".into());
     assert_eq!(completed.len(), MAX_COMPLETED_TASKS);
-    assert_eq!(completed.next().expect("full ring").task_id, "C0001");
+    assert_eq!(
+        completed.next().expect("full ring").task_id.as_str(),
+        "C0001"
+    );
 }
 
 #[test]
@@ -373,7 +381,7 @@ fn completed_tasks_of_a_framework_have_a_bound_of_bytes() {
     state.check_invariants();
     complete(&mut state, 2001, 0);
     let newest = state.completed_tasks(&"F".into()).next().expect("it");
-    assert_eq!(newest.task_id, "C2001");
+    assert_eq!(newest.task_id.as_str(), "C2001");
 }
 
 #[test]

@@ -131,7 +131,7 @@ impl Machine {
             term: self.term_of(to),
             ..self.register_message()
         };
-        self.send(to, agent_message::Kind::Register(register));
+        self.send(to, agent_message::Kind::Register(Box::new(register)));
     }
 
     fn attach_message(&self, term: u64) -> link::Attach {

@@ -191,7 +191,7 @@ impl Master {
     pub async fn register(&mut self) -> link::Register {
         let register = self
             .next("registration", |it| match it {
-                agent_message::Kind::Register(it) => Some(it),
+                agent_message::Kind::Register(it) => Some(*it),
                 _ => None,
             })
             .await;

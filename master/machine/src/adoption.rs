@@ -50,7 +50,7 @@ impl Machine {
         }
         let verdict = Verdict {
             task_id: task_id.as_str(),
-            agent_id: Some(&row.agent_id),
+            agent_id: Some(row.agent_id.as_str()),
             state: TaskState::TaskLost,
             reason: Reason::AgentReregistered,
             message: "Agent registered again",
@@ -164,7 +164,7 @@ impl Machine {
         let ended = self
             .state
             .completed_tasks(&framework_id)
-            .any(|it| it.task_id == task.task_id && it.agent_id == agent_id.as_str());
+            .any(|it| it.task_id == task_id && it.agent_id == *agent_id);
         let holds = !is_terminal(task.state);
         if known || ended || !self.is_live(&framework_id) || (holds && !take(free, &resources)) {
             return;

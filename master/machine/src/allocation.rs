@@ -14,6 +14,7 @@ use tepui_model::resources::Resources;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 use tepui_model::wire;
+use tepui_state::Task;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
@@ -56,17 +57,20 @@ pub(crate) struct Allocation {
     unread: Vec<AgentId>,
     // When to go on with them: at once.
     read_at: Instant,
-    // What tasks of late were found to use.
-    used: Lately<Parts>,
+    // What tasks and executors of late were found to use.
+    used: Lately<u8, Parts>,
+    used_by_executors: Lately<wire::Resource, Parts>,
+    // What tasks that ended of late gave back.
+    freed: Lately<u8, Arc<Resources>>,
 }
 
-/// The last few lists of resources that were read: rows that follow each other are alike.
+/// The last few lists of resources that were read, decoded or as bytes: rows that follow each other are alike.
 #[derive(Debug)]
-pub(crate) struct Lately<T> {
-    last: VecDeque<(Vec<wire::Resource>, T)>,
+pub(crate) struct Lately<E, T> {
+    last: VecDeque<(Vec<E>, T)>,
 }
 
-impl<T> Default for Lately<T> {
+impl<E, T> Default for Lately<E, T> {
     fn default() -> Self {
         Lately {
             last: VecDeque::new(),
@@ -74,15 +78,11 @@ impl<T> Default for Lately<T> {
     }
 }
 
-impl<T> Lately<T> {
+impl<E: Clone + PartialEq, T> Lately<E, T> {
     /// More kinds at once are rare, and looking for one costs.
     const KINDS: usize = 8;
 
-    pub(crate) fn read(
-        &mut self,
-        resources: &[wire::Resource],
-        read: impl FnOnce(&[wire::Resource]) -> T,
-    ) -> &T {
+    pub(crate) fn read(&mut self, resources: &[E], read: impl FnOnce(&[E]) -> T) -> &T {
         let known = self.last.iter().position(|(it, _)| *it == resources);
         let at = match known {
             Some(at) => at,
@@ -111,6 +111,8 @@ impl Allocation {
             unread: Vec::new(),
             read_at: now,
             used: Lately::default(),
+            used_by_executors: Lately::default(),
+            freed: Lately::default(),
         }
     }
 
@@ -128,6 +130,12 @@ impl Allocation {
 
     fn trigger_at(&mut self, at: Instant) {
         self.triggered = Some(self.triggered.map_or(at, |before| before.min(at)));
+    }
+
+    /// The resources of a task.
+    pub(crate) fn resources_of(&mut self, task: &Task) -> Arc<Resources> {
+        let read = |_: &[u8]| Arc::new(Resources::from_wire(&task.resources()).unwrap_or_default());
+        self.freed.read(task.resources_key(), read).clone()
     }
 
     pub(crate) fn waited(&self) -> Duration {
@@ -224,13 +232,15 @@ impl Machine {
         };
         for (framework_id, _, task) in self.state.tasks_of_agent(agent_id) {
             if holds_resources(task) {
-                let parts = self.allocation.used.read(&task.resources, by_role);
+                let read = |_: &[u8]| by_role(&task.resources());
+                let parts = self.allocation.used.read(task.resources_key(), read);
                 self.allocator
                     .add_parts(framework_id, agent_id.as_str(), parts);
             }
         }
         for (framework_id, _, executor) in self.state.executors_of_agent(agent_id) {
-            let parts = self.allocation.used.read(&executor.resources, by_role);
+            let lately = &mut self.allocation.used_by_executors;
+            let parts = lately.read(&executor.resources, by_role);
             self.allocator
                 .add_parts(framework_id, agent_id.as_str(), parts);
         }
@@ -294,7 +304,7 @@ impl Machine {
 
     /// Runs soon for the sake of a framework that has tasks.
     fn offer_more(&mut self, framework_id: &FrameworkId) {
-        let has_time = self.is_behind(framework_id) && self.allocation.ended < ENDED;
+        let has_time = self.is_behind(framework_id.as_str()) && self.allocation.ended < ENDED;
         let coalesce = if has_time { COALESCE_BEHIND } else { COALESCE };
         self.allocation.trigger_at(self.now + coalesce);
     }

@@ -205,16 +205,15 @@ impl Machine {
     /// Commands on their way may carry totals from before a reconfiguration: a last one
     /// says what they are now.
     fn outdate_totals(&mut self, agent_id: &AgentId, total: &Resources) {
-        let newest =
-            self.state
-                .pending_commands(agent_id)
-                .filter_map(|command| match &command.kind {
-                    Some(log::command::Kind::ApplyOperation(it)) => Some(&it.total),
-                    Some(log::command::Kind::SetResources(it)) => Some(&it.total),
-                    _ => None,
-                });
+        let newest = self.state.pending_commands(agent_id).filter_map(|command| {
+            match command.decode().kind {
+                Some(log::command::Kind::ApplyOperation(it)) => Some(it.total),
+                Some(log::command::Kind::SetResources(it)) => Some(it.total),
+                _ => None,
+            }
+        });
         let outdated = newest.last().is_some_and(|newest| {
-            !Resources::from_wire(newest).is_ok_and(|newest| newest.is_equivalent(total))
+            !Resources::from_wire(&newest).is_ok_and(|newest| newest.is_equivalent(total))
         });
         if outdated {
             let set = log::SetResources {
@@ -249,7 +248,7 @@ impl Machine {
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if task.unreachable {
                 used.add(
-                    &Resources::from_wire(&task.resources)
+                    &Resources::from_wire(&task.resources())
                         .unwrap_or_default()
                         .unallocate(),
                 );
@@ -359,9 +358,10 @@ impl Machine {
 
     /// Every command that the agent has not confirmed, in order.
     pub(crate) fn send_pending(&mut self, agent_id: &AgentId) {
-        let pending: Vec<_> = self.state.pending_commands(agent_id).cloned().collect();
+        let pending = self.state.pending_commands(agent_id);
+        let pending: Vec<_> = pending.map(|it| it.decode()).collect();
         for command in pending {
-            self.send_agent(agent_id, ToAgent::Command(log::Command::clone(&command)));
+            self.send_agent(agent_id, ToAgent::Command(command));
         }
     }
 }

@@ -182,7 +182,7 @@ impl Machine {
             // Of use to roles that may preempt; otherwise ignored, as in Mesos.
             Call::Request { requests } => self.request_resources(framework_id, &requests),
             Call::UpdateFramework(update) => {
-                return match self.update_framework(framework_id, principal, update) {
+                return match self.update_framework(framework_id, principal, *update) {
                     Ok(()) => (Status::Ok, String::new()),
                     Err(message) => (Status::BadRequest, message),
                 };

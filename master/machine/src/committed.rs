@@ -4,8 +4,8 @@
 //! them once: [`Reign`](crate::reign::Reign) hands its state over with the entry after which the
 //! two are equal.
 
-use tepui_model::log::{self, operation::Kind};
-use tepui_state::{ApplyError, ClusterState};
+use tepui_model::log::operation::Kind;
+use tepui_state::{ApplyError, ClusterState, EncodedEntry};
 
 /// The state after the newest entry that was applied; see the module's documentation.
 #[derive(Debug)]
@@ -36,22 +36,22 @@ impl CommittedState {
     pub fn apply(
         &mut self,
         at: (u64, u64),
-        entry: log::Entry,
+        entry: &EncodedEntry<'_>,
     ) -> Result<Option<ClusterState>, ApplyError> {
         self.apply_seen(at, entry, |_, _, _| {})
     }
 
-    /// The same for somebody who looks at each operation, as in [`ClusterState::take_entry_seen`].
+    /// The same for somebody who looks at operations, as in [`ClusterState::apply_encoded`].
     ///
     /// # Errors
     /// As there.
     pub fn apply_seen(
         &mut self,
         at: (u64, u64),
-        entry: log::Entry,
+        entry: &EncodedEntry<'_>,
         see: impl FnMut(&ClusterState, usize, &Kind),
     ) -> Result<Option<ClusterState>, ApplyError> {
-        self.state.take_entry_seen(entry, see)?;
+        self.state.apply_encoded(entry, see)?;
         self.applied = at;
         Ok(self.settle())
     }

@@ -80,11 +80,9 @@ impl Machine {
     /// Containers of executors that the agent is to launch, and has not by command `done`.
     pub(crate) fn unconfirmed_executors(&self, agent_id: &AgentId, done: u64) -> BTreeSet<String> {
         let pending = self.state.pending_commands(agent_id);
-        let coming = pending
-            .filter(|it| it.sequence > done)
-            .flat_map(|it| launches(it));
+        let coming = pending.filter(|it| it.sequence > done).flat_map(launches);
         let new = coming.filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty());
-        new.map(|it| it.container_id.clone()).collect()
+        new.map(|it| it.container_id).collect()
     }
 
     fn task_is_there(
@@ -134,7 +132,7 @@ impl Machine {
             self.adopt_executor(agent_id, executor, &mut free);
         }
         let launched = self.state.pending_commands(agent_id);
-        let launched = launched.flat_map(|it| launches(it));
+        let launched = launched.flat_map(launches);
         let executors: Vec<_> = launched
             // One that was said to run then may have ended meanwhile: its tasks are dropped.
             .filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty())
@@ -202,7 +200,7 @@ impl Machine {
         }
         let verdict = Verdict {
             task_id: task_id.as_str(),
-            agent_id: Some(&row.agent_id),
+            agent_id: Some(row.agent_id.as_str()),
             state: TaskState::TaskStaging,
             reason: Reason::AgentReregistered,
             message: "Agent registered again; the launch was sent again",
@@ -236,10 +234,10 @@ impl Machine {
 }
 
 /// The tasks that a command launches.
-fn launches(command: &log::Command) -> &[log::RunTask] {
-    match &command.kind {
-        Some(log::command::Kind::RunTask(task)) => std::slice::from_ref(task),
-        Some(log::command::Kind::RunTaskGroup(group)) => &group.tasks,
-        _ => &[],
+fn launches(command: &tepui_state::Command) -> Vec<log::RunTask> {
+    match command.decode().kind {
+        Some(log::command::Kind::RunTask(task)) => vec![task],
+        Some(log::command::Kind::RunTaskGroup(group)) => group.tasks,
+        _ => Vec::new(),
     }
 }

@@ -40,12 +40,12 @@ pub(crate) struct Early {
 impl Early {
     /// Keeps an update behind the one with the uuid `after`, which is the newest of its task that is kept, or
     /// `in_flight`. Any other is of no use, and one for which there is no room is sent again.
-    pub(crate) fn keep(&mut self, agent_id: &AgentId, after: Bytes, told: Told, in_flight: &Bytes) {
+    pub(crate) fn keep(&mut self, agent_id: &AgentId, after: Bytes, told: Told, in_flight: &[u8]) {
         let bytes = told.bytes() + EACH;
         let key = (told.framework_id.clone(), told.task_id.clone());
         let waiting = self.agents.get(agent_id).and_then(|it| it.get(&key));
         let before = waiting.and_then(VecDeque::back);
-        let before = before.map_or(in_flight, |it| &it.told.uuid);
+        let before = before.map_or(in_flight, |it| &it.told.uuid[..]);
         let is_full = waiting.is_some_and(|it| it.len() >= OF_TASK) || self.bytes + bytes > BYTES;
         if before.is_empty() || *before != after || is_full {
             return;

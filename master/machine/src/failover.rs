@@ -238,9 +238,9 @@ impl Machine {
         // Added up: the allocator is told once for each agent, not for each of its tasks.
         let mut used: BTreeMap<AgentId, Resources> = BTreeMap::new();
         for (_, task) in self.state.tasks_of_framework(framework_id) {
-            let agent_id = AgentId::from(task.agent_id.as_str());
+            let agent_id = task.agent_id.clone();
             if holds_resources(task) {
-                let resources = Resources::from_wire(&task.resources).unwrap_or_default();
+                let resources = Resources::from_wire(&task.resources()).unwrap_or_default();
                 used.entry(agent_id.clone()).or_default().add(&resources);
             }
             agents.insert(agent_id);

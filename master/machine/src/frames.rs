@@ -37,7 +37,7 @@ impl Machine {
             return;
         }
         if let FromAgent::Register(register) = kind {
-            self.register(connection, principal, register);
+            self.register(connection, principal, *register);
             return;
         }
         if let FromAgent::Attach(attach) = kind {

@@ -101,13 +101,13 @@ impl Frameworks {
     }
 
     /// Whether it has other things to do than to wait for the next word.
-    pub(crate) fn is_behind(&self, framework_id: &FrameworkId, now: Instant) -> bool {
+    pub(crate) fn is_behind(&self, framework_id: &str, now: Instant) -> bool {
         let session = self.sessions.get(framework_id);
         session.is_some_and(|it| it.lag.is_behind(now))
     }
 
     /// Whether it is behind, and not with a few updates alone.
-    pub(crate) fn has_much_to_read(&self, framework_id: &FrameworkId, now: Instant) -> bool {
+    pub(crate) fn has_much_to_read(&self, framework_id: &str, now: Instant) -> bool {
         let session = self.sessions.get(framework_id);
         session.is_some_and(|it| it.lag.has_much_to_read(now))
     }

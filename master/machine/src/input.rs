@@ -39,7 +39,6 @@ pub enum Transport {
 
 /// Everything that can happen to the machine.
 #[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant)] // inputs are moved once, from the queue into `step`
 pub enum Input {
     /// Time went on: the shell steps with this when [`next_deadline`](crate::Machine::next_deadline) is due.
     Tick,
@@ -112,6 +111,13 @@ pub enum Input {
     },
 }
 
+impl Input {
+    /// Whether a scheduler acknowledges a status update with it.
+    pub fn is_acknowledgement(&self) -> bool {
+        matches!(self, Input::SchedulerCall(it) if matches!(it.call, Call::Acknowledge { .. }))
+    }
+}
+
 /// A subscription (section 2.2).
 #[derive(Clone, Debug)]
 pub struct SubscribeInput {
@@ -125,7 +131,7 @@ pub struct SubscribeInput {
     /// Who authenticated, if anybody.
     pub principal: Option<Principal>,
     /// The call, valid as far as section 2.1 item 6 goes.
-    pub subscribe: Subscribe,
+    pub subscribe: Box<Subscribe>,
 }
 
 /// What tells on which subscription a call rides (section 2.1 item 9).

@@ -32,12 +32,10 @@ impl Machine {
             self.reconcile_task(framework_id, task_id, agent_id);
             return;
         };
-        if agent_id.is_some_and(|agent_id| agent_id.as_str() != row.agent_id)
-            || is_terminal(row.state)
-        {
+        if agent_id.is_some_and(|agent_id| *agent_id != row.agent_id) || is_terminal(row.state) {
             return;
         }
-        let agent_id = AgentId::from(row.agent_id.as_str());
+        let agent_id = row.agent_id.clone();
         let payload = policy
             .map(|policy| Bytes::from(policy.encode_to_vec()))
             .unwrap_or_default();
@@ -53,21 +51,16 @@ impl Machine {
         agent_id: &AgentId,
         kill_policy_payload: Bytes,
     ) {
-        let kill = log::Kill {
+        let kill = log::command::Kind::Kill(log::Kill {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
             kill_policy_payload,
-        };
-        let waiting = self
-            .state
-            .pending_commands(agent_id)
-            .find(|command| matches!(&command.kind, Some(log::command::Kind::Kill(it)) if *it == kill))
-            .cloned();
-        if let Some(waiting) = waiting {
-            self.send_agent(agent_id, ToAgent::Command(log::Command::clone(&waiting)));
+        });
+        if let Some(waiting) = self.state.pending_command(agent_id, &kill) {
+            self.send_agent(agent_id, ToAgent::Command(waiting.decode()));
             return;
         }
-        let command = self.command(agent_id, log::command::Kind::Kill(kill));
+        let command = self.command(agent_id, kill);
         self.log(Kind::KillTask(Box::new(log::KillTask {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
@@ -87,22 +80,17 @@ impl Machine {
         let executor = self.state.executor(framework_id, agent_id, executor_id);
         let task = self.state.task(framework_id, &executor_id.as_str().into());
         let runs = task.is_some_and(|row| {
-            row.agent_id == agent_id.as_str()
-                && row.executor_id.is_empty()
-                && !is_terminal(row.state)
+            row.agent_id == *agent_id && row.executor_id().is_empty() && !is_terminal(row.state)
         });
         if executor.is_none() && !runs {
             return;
         }
-        let shutdown = log::ShutdownExecutor {
+        let shutdown = log::command::Kind::ShutdownExecutor(log::ShutdownExecutor {
             framework_id: framework_id.as_str().to_owned(),
             executor_id: executor_id.as_str().to_owned(),
-        };
-        let waits = self.state.pending_commands(agent_id).any(
-            |command| matches!(&command.kind, Some(log::command::Kind::ShutdownExecutor(it)) if *it == shutdown),
-        );
-        if !waits {
-            self.order(agent_id, log::command::Kind::ShutdownExecutor(shutdown));
+        });
+        if self.state.pending_command(agent_id, &shutdown).is_none() {
+            self.order(agent_id, shutdown);
         }
     }
 }

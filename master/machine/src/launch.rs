@@ -269,7 +269,7 @@ impl Machine {
         }
         let tasks = self.state.tasks_of_framework(framework_id);
         let ended = tasks.filter(|(_, it)| is_terminal(it.state) && !it.unreachable);
-        let bytes = ended.map(|(_, it)| it.task_info_payload.len()).sum();
+        let bytes = ended.map(|(_, it)| it.info_payload().len()).sum();
         self.frameworks
             .set_unacknowledged(framework_id, self.now, bytes);
     }
@@ -421,8 +421,7 @@ impl Machine {
                 .map(|it| it.executor_id.as_str().to_owned())
                 .unwrap_or_default(),
             container_id,
-            // A copy: the task's own is cut out of the whole request.
-            task_info_payload: Bytes::copy_from_slice(&task.payload),
+            task_info_payload: task.payload.clone(),
             resources: task.resources.to_wire(),
             role: accepting.role.as_str().to_owned(),
             state: TaskState::TaskStaging as i32,
@@ -460,7 +459,7 @@ impl Machine {
         let task = self
             .state
             .tasks_of_agent(agent_id)
-            .find(|(_, _, task)| crate::machine::holds_resources(task) && uses(&task.resources))
+            .find(|(_, _, task)| crate::machine::holds_resources(task) && uses(&task.resources()))
             .map(|(framework_id, _, _)| framework_id.clone());
         task.or_else(|| {
             self.state

@@ -16,7 +16,7 @@ use tepui_model::resources::Resources;
 use tepui_model::role::Role;
 use tepui_model::time::{ClusterTime, Instant, WallTime};
 use tepui_model::{link, log, wire};
-use tepui_state::{ClusterState, is_leaving};
+use tepui_state::{ClusterState, Task, is_leaving};
 
 use crate::agents::{Address, Agents, Capabilities, Link};
 use crate::allocation::{Allocation, Lately};
@@ -277,7 +277,7 @@ impl Machine {
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if holds_resources(task) {
                 used.add(
-                    &Resources::from_wire(&task.resources)
+                    &Resources::from_wire(&task.resources())
                         .unwrap_or_default()
                         .unallocate(),
                 );
@@ -400,7 +400,7 @@ impl Machine {
     /// Decides a fact: applies it and hands it to the log.
     pub(crate) fn log(&mut self, kind: Kind) {
         let operation = log::Operation { kind: Some(kind) };
-        let applied = self.state.apply(&operation);
+        let applied = self.state.record(&operation, &mut self.out.encoded);
         debug_assert!(
             applied.is_ok(),
             "the state does not know an operation of its own release"
@@ -424,12 +424,12 @@ impl Machine {
     }
 
     /// Whether the framework has other things to do than to wait for the next word.
-    pub(crate) fn is_behind(&self, framework_id: &FrameworkId) -> bool {
+    pub(crate) fn is_behind(&self, framework_id: &str) -> bool {
         self.frameworks.is_behind(framework_id, self.now)
     }
 
     /// Whether it is behind, and not with a few updates alone.
-    pub(crate) fn has_much_to_read(&self, framework_id: &FrameworkId) -> bool {
+    pub(crate) fn has_much_to_read(&self, framework_id: &str) -> bool {
         self.frameworks.has_much_to_read(framework_id, self.now)
     }
 
@@ -439,7 +439,7 @@ impl Machine {
             Destination::Scheduler(connection) => self.frameworks.of_connection(connection),
             _ => None,
         };
-        framework_id.is_some_and(|it| self.is_behind(it))
+        framework_id.is_some_and(|it| self.is_behind(it.as_str()))
     }
 
     /// Sends an event, if the framework is connected.
@@ -488,12 +488,11 @@ impl Machine {
             _ => None,
         };
         if let Some(run) = run {
-            let framework_id = FrameworkId::from(run.framework_id.as_str());
-            if let Some(row) = self.state.framework(&framework_id) {
+            if let Some(row) = self.state.framework_named(&run.framework_id) {
                 run.framework_info_payload = row.info_payload.clone();
             }
             let is_alone = run.executor_info_payload.is_empty();
-            run.without_starting = is_alone && self.has_much_to_read(&framework_id);
+            run.without_starting = is_alone && self.has_much_to_read(&run.framework_id);
         }
         command
     }
@@ -589,6 +588,6 @@ impl Machine {
 }
 
 /// The task's resources count as used on its agent.
-pub(crate) fn holds_resources(task: &log::Task) -> bool {
+pub(crate) fn holds_resources(task: &Task) -> bool {
     !task.unreachable && !task.completed && !is_terminal(task.state)
 }

@@ -19,6 +19,8 @@ pub use crate::input::{ConnectionId, RequestId, Transport};
 pub struct Output {
     /// Decided facts, in order; one step's operations must stay in one log entry.
     pub log: Vec<log::Operation>,
+    /// The same as fields of a [`log::Entry`].
+    pub encoded: Vec<u8>,
     /// Messages for the [`Outbox`](crate::outbox::Outbox), in order.
     pub send: Vec<Outgoing>,
     /// Changes that readers see and that are not in the log, in order. To be shown

@@ -19,7 +19,7 @@ use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
-use tepui_model::{log, wire};
+use tepui_model::wire;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
@@ -368,11 +368,11 @@ impl Machine {
     ) -> Vec<Candidate> {
         let mut candidates = Vec::new();
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
-            let role = Role::from(task.role.as_str());
+            let role = Role::from(task.role());
             if !holds_resources(task) || task.kill_intended || !self.is_below(&role, priority) {
                 continue;
             }
-            let Ok(resources) = Resources::from_wire(&task.resources) else {
+            let Ok(resources) = Resources::from_wire(&task.resources()) else {
                 continue;
             };
             let frees = useful(&resources);
@@ -498,8 +498,8 @@ impl Machine {
     }
 }
 
-fn task_priority(task: &log::Task) -> i64 {
-    let info = wire::TaskInfo::decode(task.task_info_payload.clone()).unwrap_or_default();
+fn task_priority(task: &tepui_state::Task) -> i64 {
+    let info = wire::TaskInfo::decode(task.info_payload()).unwrap_or_default();
     let labels = info.labels.map(|it| it.labels).unwrap_or_default();
     let mut named = labels.iter().filter(|it| it.key == PRIORITY_LABEL);
     let value = named.next().and_then(|it| it.value.as_deref());

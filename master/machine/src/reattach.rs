@@ -129,7 +129,7 @@ impl Machine {
                 digest.task(
                     framework_id.as_str(),
                     task_id.as_str(),
-                    &task.container_id,
+                    task.container_id(),
                     ended,
                 );
             }

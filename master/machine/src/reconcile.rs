@@ -230,10 +230,10 @@ impl Machine {
             return false;
         };
         // What the framework was sent last; what happened since is on its way.
-        let state = row.statuses.last().map_or(row.state, |status| status.state);
+        let state = row.last_status().map_or(row.state, |status| status.state);
         let verdict = Verdict {
             task_id: task_id.as_str(),
-            agent_id: Some(&row.agent_id),
+            agent_id: Some(row.agent_id.as_str()),
             state: TaskState::TaskStaging,
             reason: Reason::Reconciliation,
             message: "Reconciliation: Latest task state",

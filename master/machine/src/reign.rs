@@ -12,7 +12,6 @@
 //! Pure: the master's thread and the simulator do what [`Flush`] says and nothing on their own.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use core::time::Duration;
@@ -23,17 +22,14 @@ use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::time::{Instant, WallTime};
 use tepui_model::wire::TaskState;
-use tepui_state::ClusterState;
+use tepui_state::{ClusterState, Task};
 
 use crate::config::Config;
 use crate::input::{ConnectionId, Input};
 use crate::machine::Machine;
 use crate::outbox::{Outbox, Round};
-use crate::output::{Author, Denied, Message, Needs, Outgoing, Output, ViewChange};
+use crate::output::{Author, Denied, Destination, Message, Needs, Outgoing, Output, ViewChange};
 use crate::survivors::Survivors;
-
-/// Number of the field `operations` of [`log::Entry`].
-const OPERATIONS: u32 = 3;
 
 /// How much a leadership does at once.
 #[derive(Clone, Copy, Debug)]
@@ -132,8 +128,8 @@ pub enum Show {
     },
     /// A committed entry.
     Entry {
-        /// The entry.
-        entry: Arc<log::Entry>,
+        /// A [`log::Entry`]: the bytes that the log has.
+        entry: Bytes,
         /// The changes that belong to it, in order.
         changes: Vec<ViewChange>,
         /// When it was proposed.
@@ -150,8 +146,7 @@ pub enum Show {
 struct InFlight {
     sequence: u64,
     proposed: Instant,
-    bytes: usize,
-    entry: Arc<log::Entry>,
+    entry: Bytes,
     changes: Vec<ViewChange>,
     // The state after it, for readers to share its rows.
     state: Option<Box<ClusterState>>,
@@ -165,21 +160,19 @@ struct Drain {
     since: Option<Instant>,
     // Somebody waits for one of them.
     is_awaited: bool,
-    // Their operations as fields of an entry, encoded as they come: what is left to add to an
+    // Their operations as fields of an entry: what is left to add to an
     // entry is little, and how long it gets is known.
     encoded: Vec<u8>,
 }
 
 impl Drain {
     // `machine` is as it is after the step.
-    fn add(&mut self, now: Instant, output: Output, machine: &Machine) {
+    fn add(&mut self, now: Instant, mut output: Output, machine: &Machine) {
         self.is_awaited |= is_awaited(&output, machine);
         if !output.log.is_empty() {
             self.since.get_or_insert(now);
         }
-        for operation in &output.log {
-            prost::encoding::message::encode(OPERATIONS, operation, &mut self.encoded);
-        }
+        self.encoded.extend(std::mem::take(&mut output.encoded));
         self.outputs.push(output);
     }
 }
@@ -188,13 +181,13 @@ impl Drain {
 // an acknowledgement that nothing follows soon: of a task that runs on, or that is no more. A framework that is behind
 // waits for no state of its tasks.
 fn is_awaited(output: &Output, machine: &Machine) -> bool {
-    let is_behind = |it: &str| machine.is_behind(&it.into());
+    let is_behind = |it: &str| machine.is_behind(it);
     let is_quiet = |it: &log::Operation| match &it.kind {
         Some(Kind::ConfirmCommands(_) | Kind::RemoveTask(_)) => true,
         Some(Kind::UpdateTask(it)) => is_behind(&it.framework_id),
         Some(Kind::AcknowledgeTask(it)) => {
             let (framework, task) = (it.framework_id.as_str(), it.task_id.as_str());
-            let row = machine.state().task(&framework.into(), &task.into());
+            let row = machine.state().task_named(framework, task);
             row.is_none_or(|it| runs_on(it)) || is_behind(framework)
         }
         _ => false,
@@ -215,9 +208,9 @@ fn is_awaited(output: &Output, machine: &Machine) -> bool {
 
 // Whether a task runs, and its framework has been told so. What comes before that is followed by TASK_RUNNING, which
 // its agent may not say earlier.
-fn runs_on(task: &log::Task) -> bool {
+fn runs_on(task: &Task) -> bool {
     let running = TaskState::TaskRunning as i32;
-    task.state == running && task.statuses.last().is_some_and(|it| it.state == running)
+    task.state == running && task.last_status().is_some_and(|it| it.state == running)
 }
 
 // Whether the machine can be stepped.
@@ -392,6 +385,13 @@ impl Reign {
             && !self.is_full()
     }
 
+    /// Whether acknowledgements of this scheduler can wait for [`Reign::next_deadline`] before they are stepped. It is
+    /// behind, so what follows from them would wait for the entry that is made then in any case.
+    pub fn has_time_for(&self, scheduler: ConnectionId, now: Instant) -> bool {
+        let reader = Destination::Scheduler(scheduler);
+        self.has_time(now) && self.machine.is_reader_behind(reader)
+    }
+
     /// The step with this input panicked: `source`, whose connection it came on, is closed by now.
     /// Returns its principal, if it has one. To be flushed at once: what was decided before goes
     /// its way.
@@ -434,19 +434,18 @@ impl Reign {
 
     /// Ends a drain: what its steps decided becomes one entry, and what depends on it waits.
     pub fn flush(&mut self, now: Instant) -> Flush {
-        let Drain {
-            outputs, encoded, ..
-        } = std::mem::take(&mut self.drain);
-        let mut operations = Vec::new();
-        let mut send = Vec::new();
+        (self.drain.since, self.drain.is_awaited) = (None, false);
+        let outputs = &mut self.drain.outputs;
+        let mut operations = 0;
+        let mut send = Vec::with_capacity(outputs.iter().map(|it| it.send.len()).sum());
         let mut changes = Vec::new();
         let mut denied = Vec::new();
         let mut authors = Vec::new();
         let mut stamp = false;
-        for output in outputs {
-            authors.extend(output.author.map(|it| author(operations.len(), it)));
+        for output in outputs.drain(..) {
+            authors.extend(output.author.map(|it| author(operations, it)));
             denied.extend(output.denied);
-            operations.extend(output.log);
+            operations += output.log.len();
             send.extend(output.send);
             changes.extend(output.view);
             stamp |= output.stamp;
@@ -456,7 +455,7 @@ impl Reign {
             denied,
             ..Flush::default()
         };
-        if operations.is_empty() && !stamp {
+        if operations == 0 && !stamp {
             // Behind the entries on their way.
             match self.in_flight.back_mut() {
                 Some(last) => last.changes.extend(changes),
@@ -464,7 +463,7 @@ impl Reign {
                 None => flush.show.push(Show::Changes(changes)),
             }
         } else {
-            flush.propose = Some(self.propose(now, operations, encoded, authors, changes));
+            flush.propose = Some(self.propose(now, authors, changes));
         }
         flush.leave = self.outbox.push(self.sequence, send);
         flush.confirm = self.outbox.ask_confirmation();
@@ -480,7 +479,7 @@ impl Reign {
     pub fn committed(&mut self, sequence: u64) -> Flush {
         let mut flush = Flush::default();
         while let Some(first) = self.in_flight.pop_front_if(|it| it.sequence <= sequence) {
-            self.in_flight_bytes -= first.bytes;
+            self.in_flight_bytes -= first.entry.len();
             flush.show.push(Show::Entry {
                 entry: first.entry,
                 changes: first.changes,
@@ -504,8 +503,6 @@ impl Reign {
     fn propose(
         &mut self,
         now: Instant,
-        operations: Vec<log::Operation>,
-        mut encoded: Vec<u8>,
         authors: Vec<log::Author>,
         changes: Vec<ViewChange>,
     ) -> Proposal {
@@ -513,7 +510,7 @@ impl Reign {
         let stamp = self.machine.cluster_time(now);
         // The machine's own state moves its clock as every replica will.
         self.machine.advance(stamp);
-        let mut entry = log::Entry {
+        let head = log::Entry {
             decided_term: self.term,
             cluster_time_ns: stamp.0,
             operations: Vec::new(),
@@ -522,28 +519,28 @@ impl Reign {
             authors,
         };
         // Behind the operations: the order of fields means nothing to who reads them.
-        entry
-            .encode(&mut encoded)
+        let encoded = &mut self.drain.encoded;
+        head.encode(encoded)
             .expect("a vector has room for everything");
-        // It waits in the log's tail, whose bounds count what it says.
-        encoded.shrink_to_fit();
-        entry.operations = operations;
-        self.entries_unhashed = match entry.state_hash {
+        // A copy: it waits in the log's tail, whose bounds count what it says, and the room serves the next one.
+        let entry = Bytes::copy_from_slice(encoded);
+        encoded.clear();
+        encoded.shrink_to(self.limits.bytes);
+        self.entries_unhashed = match head.state_hash {
             Some(_) => 0,
             None => self.entries_unhashed + 1,
         };
-        self.in_flight_bytes += encoded.len();
+        self.in_flight_bytes += entry.len();
         self.in_flight.push_back(InFlight {
             sequence: self.sequence,
             proposed: now,
-            bytes: encoded.len(),
-            entry: Arc::new(entry),
+            entry: entry.clone(),
             changes,
             state: None,
         });
         Proposal {
             sequence: self.sequence,
-            entry: encoded.into(),
+            entry,
         }
     }
 

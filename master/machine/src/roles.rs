@@ -224,11 +224,11 @@ impl Machine {
             .state
             .tasks()
             .filter(|(_, _, task)| holds_resources(task));
-        let tasks = tasks.map(|(_, _, task)| &task.resources);
-        let executors = self.state.executors().map(|executor| &executor.resources);
+        let tasks = tasks.map(|(_, _, task)| Resources::from_wire(&task.resources()));
+        let executors = self.state.executors();
+        let executors = executors.map(|executor| Resources::from_wire(&executor.resources));
         for resources in tasks.chain(executors) {
-            let resources = Resources::from_wire(resources).unwrap_or_default();
-            for (owner, resources) in resources.allocations() {
+            for (owner, resources) in resources.unwrap_or_default().allocations() {
                 count(&owner, &resources.unreserved().non_revocable());
             }
         }

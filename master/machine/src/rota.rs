@@ -5,9 +5,12 @@
 //!
 //! # Invariants
 //! - Inputs of one connection are taken in the order in which they came.
+//! - None is left out but those that a later one of the same turn makes pointless, and those of nobody.
 //! - Who waits has a turn, whatever the others send.
 
 use std::collections::{BTreeMap, VecDeque};
+
+use tepui_model::link::agent_message::Kind as FromAgent;
 
 use crate::{
     input::{ConnectionId, Input},
@@ -171,12 +174,11 @@ impl<R: Clone> Rota<R> {
             false => queue.inputs.drain(..length).collect(),
         };
         let taken = inputs.iter().filter(|it| !goes_on(it)).count();
-        let inputs = inputs
-            .into_iter()
-            // Whoever asked has gone meanwhile, perhaps to another connection, whose subscription
-            // this one would end.
-            .filter(|input| !(gone && matches!(input, Input::Subscribe(_))))
-            .collect();
+        let mut inputs = Vec::from(inputs);
+        // Whoever asked has gone meanwhile, perhaps to another connection, whose subscription
+        // this one would end.
+        inputs.retain(|input| !(gone && matches!(input, Input::Subscribe(_))));
+        drop_overtaken_confirmations(&mut inputs);
         let room = queue.room.clone();
         if queue.inputs.is_empty() {
             queue.listed = false;
@@ -200,11 +202,26 @@ fn goes_on(input: &Input) -> bool {
     matches!(input, Input::SchedulerCall(it) if it.slice.goes_on)
 }
 
+/// An agent confirms each command, and with it all before. A turn is in one entry of the log, for which its last
+/// confirmation is enough.
+fn drop_overtaken_confirmations(inputs: &mut Vec<Input>) {
+    let confirmed = |input: &Input| match input {
+        Input::AgentMessage { message, .. } => match &message.kind {
+            Some(FromAgent::CommandsDone(done)) => Some(done.up_to),
+            _ => None,
+        },
+        _ => None,
+    };
+    if let Some(last) = inputs.iter().rev().find_map(confirmed) {
+        inputs.retain(|it| confirmed(it).is_none_or(|up_to| up_to >= last));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::input::{SubscribeInput, Transport};
-    use tepui_model::{call::Call, wire};
+    use tepui_model::{call::Call, link, wire};
 
     fn rota(connections: &[(u64, Class)]) -> Rota {
         let mut rota = Rota::default();
@@ -241,6 +258,32 @@ mod tests {
         let turns: Vec<u64> = std::iter::from_fn(|| Some(turn(&mut rota)?.0)).collect();
         assert_eq!(turns[6..10], [8, 1, 9, 10]);
         assert_eq!(turns.len(), 21);
+    }
+
+    #[test]
+    fn the_last_confirmation_of_a_turn_is_enough() {
+        let says = |kind| Input::AgentMessage {
+            connection: ConnectionId(1),
+            principal: None,
+            message: Box::new(link::AgentMessage { kind: Some(kind) }),
+        };
+        let done = |up_to| FromAgent::CommandsDone(link::CommandsDone { up_to });
+        let pong = || FromAgent::Pong(link::Pong::default());
+        let mut rota = rota(&[(1, Class::Agent)]);
+        // What cannot be true is for the machine to find.
+        for kind in [done(1), pong(), done(900), done(2), done(3), pong()] {
+            rota.push(ConnectionId(1), says(kind));
+        }
+        let turn = rota.turn().expect("a turn");
+        assert_eq!(turn.taken, 6);
+        let kinds = turn.inputs.into_iter().filter_map(|it| match it {
+            Input::AgentMessage { message, .. } => message.kind,
+            _ => None,
+        });
+        assert_eq!(
+            kinds.collect::<Vec<_>>(),
+            [pong(), done(900), done(3), pong()]
+        );
     }
 
     fn subscribe(connection: u64) -> Input {

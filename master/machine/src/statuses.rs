@@ -2,11 +2,11 @@
 //! forwarded to the framework, as logged (behaviour section 5).
 
 use bytes::Bytes;
-use tepui_model::log;
 use tepui_model::task;
 use tepui_model::time::WallTime;
 use tepui_model::wire::task_status::{Reason, Source};
 use tepui_model::wire::{self, TaskState};
+use tepui_state::Task;
 
 /// What the master says of a task: source MASTER, no uuid, so never acknowledged.
 pub(crate) struct Verdict<'a> {
@@ -45,19 +45,15 @@ pub(crate) fn is_terminal(state: i32) -> bool {
 /// What a reconciliation or the return of an agent tells of a task that is known:
 /// `state`, and from its agent's newest status health, check, probes and container. That the agent
 /// was unreachable says nothing of them.
-pub(crate) fn of_known_task(
-    task: &log::Task,
-    state: i32,
-    verdict: &Verdict<'_>,
-) -> wire::TaskStatus {
+pub(crate) fn of_known_task(task: &Task, state: i32, verdict: &Verdict<'_>) -> wire::TaskStatus {
     // Those of masters have no uuid.
-    let newest = task.statuses.iter().rfind(|it| !it.uuid.is_empty());
+    let newest = task.statuses().filter(|it| !it.uuid.is_empty()).last();
     let mut status = verdict.status();
     status.state = state;
-    status.executor_id = (!task.executor_id.is_empty()).then(|| wire::ExecutorId {
-        value: task.executor_id.clone(),
+    status.executor_id = (!task.executor_id().is_empty()).then(|| wire::ExecutorId {
+        value: task.executor_id().to_owned(),
     });
-    if let Some(newest) = newest {
+    if let Some(newest) = newest.map(|it| it.decode()) {
         status.healthy = newest.healthy;
         status.check_status = decode(&newest.check_status_payload);
         status.container_status = decode(&newest.container_status_payload);
@@ -76,6 +72,7 @@ fn decode<M: prost::Message + Default>(payload: &Bytes) -> Option<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tepui_model::log;
 
     #[test]
     fn a_task_that_is_back_is_as_healthy_as_it_was() {
@@ -101,7 +98,7 @@ mod tests {
             message: "",
             wall: WallTime(0.0),
         };
-        let told = of_known_task(&task, running as i32, &verdict);
+        let told = of_known_task(&Task::from(&task), running as i32, &verdict);
         assert_eq!(told.healthy, Some(true));
     }
 }

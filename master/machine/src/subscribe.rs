@@ -350,7 +350,7 @@ impl Machine {
         let agents: BTreeSet<String> = self
             .state
             .tasks_of_framework(framework_id)
-            .map(|(_, task)| task.agent_id.clone())
+            .map(|(_, task)| task.agent_id.as_str().to_owned())
             .chain(
                 self.state
                     .executors_of_framework(framework_id)

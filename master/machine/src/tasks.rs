@@ -85,12 +85,12 @@ impl Machine {
         } else {
             newest
         };
-        let agent_id = AgentId::from(row.agent_id.as_str());
+        let agent_id = row.agent_id.clone();
         // The end counts when it is known, and its reason when it is told: what a short task's
         // agent says first is that it was running.
         let ends = is_terminal(state)
             && (!is_terminal(row.state) || row.unreachable && row.state != state);
-        let told = row.statuses.last();
+        let told = row.last_status();
         let is_news = row.unreachable || !told.is_some_and(|it| is_terminal(it.state));
         if ends {
             self.count_ended(state);
@@ -113,7 +113,7 @@ impl Machine {
         };
         let holds = holds_resources(row);
         if held != holds {
-            let resources = Resources::from_wire(&row.resources).unwrap_or_default();
+            let resources = self.allocation.resources_of(row);
             if holds {
                 self.allocator
                     .add_allocation(framework_id, &agent_id, &resources);
@@ -138,12 +138,12 @@ impl Machine {
             return;
         };
         // An end that only its agent knew of, and never told, is news.
-        let told = row.statuses.last().is_some_and(|it| is_terminal(it.state));
+        let told = row.last_status().is_some_and(|it| is_terminal(it.state));
         let ended = is_terminal(row.state) && told && !row.unreachable;
         if !ended {
             let mut status = Verdict {
                 task_id: task_id.as_str(),
-                agent_id: Some(&row.agent_id),
+                agent_id: Some(row.agent_id.as_str()),
                 state: self.visible_state(framework_id, state),
                 reason,
                 message,
@@ -153,9 +153,9 @@ impl Machine {
             if fate == Fate::Unreachable {
                 status.unreachable_time = Some(self.wall.to_wire());
             }
-            if !row.executor_id.is_empty() {
+            if !row.executor_id().is_empty() {
                 status.executor_id = Some(wire::ExecutorId {
-                    value: row.executor_id.clone(),
+                    value: row.executor_id().to_owned(),
                 });
             }
             let unreachable = fate == Fate::Unreachable;
@@ -172,10 +172,10 @@ impl Machine {
         let Some(row) = self.state.task(framework_id, task_id) else {
             return;
         };
-        let bytes = row.task_info_payload.len();
-        let agent_id = AgentId::from(row.agent_id.as_str());
+        let bytes = row.info_payload().len();
+        let agent_id = row.agent_id.clone();
         if holds_resources(row) {
-            let resources = Resources::from_wire(&row.resources).unwrap_or_default();
+            let resources = self.allocation.resources_of(row);
             self.release(framework_id, &agent_id, &resources);
         }
         self.frameworks.is_acknowledged(framework_id, bytes);

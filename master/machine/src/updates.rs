@@ -9,6 +9,7 @@ use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log::operation::Kind;
 use tepui_model::wire::{self, TaskState};
 use tepui_model::{link, log, text};
+use tepui_state::Task;
 
 use crate::counters::Counter;
 use crate::machine::Machine;
@@ -87,10 +88,10 @@ fn shorten(status: &mut wire::TaskStatus) {
 }
 
 /// Whether the framework has acknowledged the update with this uuid, and heard of a later one.
-fn is_overtaken(row: &log::Task, uuid: &Bytes) -> bool {
-    let mut told = row.statuses.iter().rev().filter(|it| !it.uuid.is_empty());
-    let is_newest = told.next().is_none_or(|it| it.uuid == uuid);
-    !is_newest && !row.unreachable && told.any(|it| it.uuid == uuid)
+fn is_overtaken(row: &Task, uuid: &[u8]) -> bool {
+    let told = row.statuses().filter(|it| !it.uuid.is_empty());
+    let newest = told.skip_while(|it| it.uuid != uuid).last();
+    !row.unreachable && newest.is_some_and(|it| it.uuid != uuid)
 }
 
 impl Machine {
@@ -110,9 +111,9 @@ impl Machine {
             return;
         };
         let row = self.state.task(&told.framework_id, &told.task_id);
-        if let Some(row) = row.filter(|it| it.agent_id == agent_id.as_str()) {
-            let in_flight = row.forwarded_uuid.clone();
-            self.early.keep(agent_id, next.after, told, &in_flight);
+        if let Some(row) = row.filter(|it| it.agent_id == *agent_id) {
+            self.early
+                .keep(agent_id, next.after, told, &row.forwarded_uuid);
         }
     }
 
@@ -132,7 +133,7 @@ impl Machine {
             return;
         }
         let row = self.state.task(&framework_id, &task_id);
-        if row.is_some_and(|row| row.agent_id != agent_id.as_str()) {
+        if row.is_some_and(|row| row.agent_id != *agent_id) {
             // Of an older task with this id, or a lie: what the framework runs is not here.
             self.counters.add(Counter::InvalidStatusUpdates);
             self.acknowledge_at_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
@@ -153,7 +154,7 @@ impl Machine {
         let latest = latest.map(|state| self.visible_state(&framework_id, state) as i32);
         if let Some(row) = self.state.task(&framework_id, &task_id) {
             let newest = latest.unwrap_or(status.state);
-            let repeated = row.forwarded_uuid == uuid
+            let repeated = *row.forwarded_uuid == *uuid
                 && (row.state == newest || is_terminal(row.state))
                 && !row.unreachable;
             if !repeated {
@@ -188,7 +189,7 @@ impl Machine {
             return;
         }
         if let Some(row) = self.state.task(framework_id, task_id) {
-            if row.agent_id != agent_id.as_str() || row.forwarded_uuid != uuid {
+            if row.agent_id != *agent_id || *row.forwarded_uuid != *uuid {
                 self.counters
                     .add(Counter::InvalidStatusUpdateAcknowledgements);
                 return;
@@ -231,7 +232,7 @@ impl Machine {
         let next = self.early.take(agent_id, framework_id, task_id, after)?;
         let state = self.visible_state(framework_id, next.status.state());
         let row = self.state.task(framework_id, task_id)?;
-        let is_other = row.statuses.last()?.state != state as i32;
+        let is_other = row.last_status()?.state != state as i32;
         is_other.then_some(next)
     }
 

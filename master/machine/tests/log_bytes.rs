@@ -64,7 +64,7 @@ impl World {
             total,
             ..Default::default()
         };
-        self.agent(index, Kind::Register(register))
+        self.agent(index, Kind::Register(Box::new(register)))
     }
 
     fn call(&mut self, call: wire::scheduler::Call) -> Output {

@@ -231,7 +231,7 @@ impl History {
             for (_, _, task) in self.world.replica.tasks_of_agent(agent_id) {
                 if !task.unreachable && !tepui_state::is_terminal(task.state) {
                     free.saturating_sub(
-                        &Resources::from_wire(&task.resources)
+                        &Resources::from_wire(&task.resources())
                             .expect("valid")
                             .unallocate(),
                     );
@@ -406,7 +406,7 @@ impl History {
                 text.replace_range(start..end, &format!("addr={}", row.address));
             }
             for (framework, task, row) in self.world.replica.tasks() {
-                if row.agent_id == *id && random.below(3) > 0 {
+                if row.agent_id.as_str() == id && random.below(3) > 0 {
                     let state = random.of(&[
                         "TASK_RUNNING",
                         "TASK_RUNNING",
@@ -542,7 +542,7 @@ impl History {
         let link = self
             .agents
             .iter()
-            .find(|(_, id)| **id == row.agent_id)
+            .find(|(_, id)| **id == row.agent_id.as_str())
             .map_or("a0", |(link, _)| link);
         let in_flight = row.forwarded_uuid.first();
         let after = in_flight.filter(|_| random.below(3) == 0);

@@ -3,6 +3,7 @@
 use crate::view::totals::holds_resources;
 use std::ops::AddAssign;
 use tepui_master_machine::model::{Scalar, log, offer::Offer, resources::Resource, wire};
+use tepui_state::Task;
 
 /// The resources that lists have columns for.
 pub(crate) const KINDS: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
@@ -86,16 +87,17 @@ pub(crate) struct Holding {
 
 impl Holding {
     /// What a task holds; nothing when it has ended.
-    pub(super) fn of_task(row: &log::Task) -> Holding {
+    pub(super) fn of_task(row: &Task) -> Holding {
         if row.completed || !holds_resources(row) {
             return Holding::default();
         }
         let is_firm = |it: &wire::Resource| it.revocable.is_none();
+        let resources = row.resources();
         Holding {
             things: 1,
             tasks: 1,
-            used: Amounts::read(&row.resources, is_firm),
-            reserved_used: Amounts::read(&row.resources, |it| {
+            used: Amounts::read(&resources, is_firm),
+            reserved_used: Amounts::read(&resources, |it| {
                 is_firm(it) && !it.reservations.is_empty()
             }),
             ..Holding::default()

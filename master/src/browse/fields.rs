@@ -98,15 +98,17 @@ fn owner(row: &log::Framework) -> Option<&str> {
 
 impl Listed for TaskRow {
     const FIELDS: &'static [Field<TaskRow>] = &[
-        Field::searched("id", |_, it| Value::text(&it.row.task_id)),
-        Field::searched("name", |_, it| Value::text(&it.row.name)),
+        Field::searched("id", |_, it| Value::text(it.row.task_id.as_str())),
+        Field::searched("name", |_, it| Value::text(it.row.name())),
         Field::searched("state", |_, it| Value::text(state_of(it))),
         Field::new("since", Time, |_, it| Value::time(it.since)),
-        Field::searched("framework", |_, it| Value::text(&it.row.framework_id)),
+        Field::searched("framework", |_, it| {
+            Value::text(it.row.framework_id.as_str())
+        }),
         Field::searched("framework_name", |tables, it| {
             known(tables.framework_of(it).map(|it| &*it.name))
         }),
-        Field::searched("agent", |_, it| Value::text(&it.row.agent_id)),
+        Field::searched("agent", |_, it| Value::text(it.row.agent_id.as_str())),
         Field::searched("host", |tables, it| known(tables.host_of(it))),
         Field::new("cpus", Number, |_, it| amount(&it.given, CPUS)),
         Field::new("mem", Megabytes, |_, it| amount(&it.given, MEM)),
@@ -118,10 +120,10 @@ impl Listed for TaskRow {
         Field::new("mem_measured", Megabytes, |tables, it| {
             measured(tables.usage_of(it).and_then(|it| it.mem))
         }),
-        Field::new("ports", Texts, |_, it| ports(&it.row.resources)),
+        Field::new("ports", Texts, |_, it| ports(&it.row.resources())),
         Field::searched("message", |_, it| {
             it.status()
-                .map_or(Value::Nothing, |it| Value::text(&it.message))
+                .map_or(Value::Nothing, |it| Value::text(it.message()))
         }),
         Field::new("reason", Text, |_, it| {
             let reason = it.status().and_then(|it| it.reason);
@@ -134,14 +136,16 @@ impl Listed for TaskRow {
             let healthy = it.status().and_then(|it| it.healthy);
             healthy.map_or(Value::Nothing, Value::Flag)
         }),
-        Field::searched("role", |_, it| Value::text(&it.row.role)),
+        Field::searched("role", |_, it| Value::text(it.row.role())),
         Field::new("user", Text, |tables, it| Value::text(tables.user_of(it))),
         Field::new("launched", Time, |_, it| Value::time(it.row.wall_launched)),
-        Field::new("executor", Text, |_, it| Value::text(&it.row.executor_id)),
-        Field::new("container", Text, |_, it| Value::text(&it.row.container_id)),
+        Field::new("executor", Text, |_, it| Value::text(it.row.executor_id())),
+        Field::new("container", Text, |_, it| {
+            Value::text(it.row.container_id())
+        }),
         Field::new("over", Text, |_, it| Value::Flag(it.row.completed)),
         Field::new("labels", Pairs, |_, it| {
-            let labels = tasks::label_texts(&it.row.task_info_payload).into_iter();
+            let labels = tasks::label_texts(it.row.info_payload()).into_iter();
             let labels = labels.map(|(name, value)| (name.into(), value.into()));
             match labels.collect::<Vec<_>>() {
                 none if none.is_empty() => Value::Nothing,
@@ -157,10 +161,17 @@ impl Listed for TaskRow {
 
     fn key(&self) -> [&str; 3] {
         [
-            &self.row.framework_id,
-            &self.row.task_id,
-            &self.row.container_id,
+            self.row.framework_id.as_str(),
+            self.row.task_id.as_str(),
+            self.row.container_id(),
         ]
+    }
+
+    /// Containers are looked up where nothing else tells two apart.
+    fn order_of_keys(&self, other: &TaskRow) -> std::cmp::Ordering {
+        let (one, other) = (&self.row, &other.row);
+        let ids = (&one.framework_id, &one.task_id).cmp(&(&other.framework_id, &other.task_id));
+        ids.then_with(|| one.container_id().cmp(other.container_id()))
     }
 
     fn is_seen(&self, tables: &Tables, sight: &Sight) -> bool {

@@ -19,7 +19,7 @@ use tepui_master_machine::model::{
     id::{AgentId, FrameworkId, TaskId},
     log,
 };
-use tepui_state::{Change, ClusterState};
+use tepui_state::{Change, ClusterState, Task};
 
 /// An agent, or one that is gone and that tasks still name.
 #[derive(Debug, Clone, Default)]
@@ -157,10 +157,10 @@ impl Kept {
     }
 
     /// The task at this place is this one now, or none.
-    fn put_task(&mut self, framework: &FrameworkId, place: Place, now: Option<&Arc<log::Task>>) {
+    fn put_task(&mut self, framework: &FrameworkId, place: Place, now: Option<&Arc<Task>>) {
         let old = match now {
             Some(row) => {
-                let agent = self.agents.acquire(&row.agent_id);
+                let agent = self.agents.acquire(row.agent_id.as_str());
                 let framework = self.frameworks.acquire(framework.as_str());
                 let row = TaskRow::new(row, agent, framework);
                 self.count_task(&row, true);
@@ -191,7 +191,7 @@ impl Kept {
         }
         let holding = Holding::of_task(&task.row);
         if holding.things > 0 {
-            let role = Some(task.row.role.as_str());
+            let role = Some(task.row.role());
             self.count((task.agent, task.framework), role, &holding, comes);
         }
     }
@@ -260,7 +260,7 @@ impl Kept {
         let mut shares: BTreeMap<&FrameworkId, Figures> = BTreeMap::new();
         if let Some(usage) = usage {
             for (framework, _, task) in state.tasks_of_agent(id) {
-                if let Some(used) = usage.of(&task.container_id) {
+                if let Some(used) = usage.of(task.container_id()) {
                     shares.entry(framework).or_default().add(used);
                 }
             }

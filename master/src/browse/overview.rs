@@ -148,10 +148,10 @@ fn tasks(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
     let mut agents: BTreeMap<&str, (BTreeSet<&str>, usize)> = BTreeMap::new();
     for task in failures(tables, sight) {
         let row = &task.row;
-        let name = (row.framework_id.as_str(), row.name.as_str());
+        let name = (row.framework_id.as_str(), row.name());
         names.entry(name).or_default().push(task.since);
-        let agent = agents.entry(&row.agent_id).or_default();
-        agent.0.insert(&row.framework_id);
+        let agent = agents.entry(row.agent_id.as_str()).or_default();
+        agent.0.insert(row.framework_id.as_str());
         agent.1 += 1;
     }
     for (agent, (frameworks, count)) in agents {

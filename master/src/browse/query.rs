@@ -435,7 +435,7 @@ impl<R: Listed> Sort<R> {
             one.flat().order(&other.flat(), *falling)
         });
         let order = orders.find(|it| it.is_ne());
-        order.unwrap_or_else(|| one.key().cmp(&other.key()))
+        order.unwrap_or_else(|| one.order_of_keys(other))
     }
 }
 

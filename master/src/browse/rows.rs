@@ -15,6 +15,7 @@ use tepui_master_machine::model::{
     text::{MAX_NAME, cut},
     wire,
 };
+use tepui_state::{Status, Task};
 
 /// In seconds. Nobody waits so long for a framework to come back.
 const YEAR: f64 = 365.0 * 86_400.0;
@@ -22,7 +23,7 @@ const YEAR: f64 = 365.0 * 86_400.0;
 /// A task, of the past ones, too. What most lists look at in all of them stands in the row itself.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskRow {
-    pub(crate) row: Arc<log::Task>,
+    pub(crate) row: Arc<Task>,
     /// As whom it runs, where it says so itself.
     pub(super) user: Option<Arc<str>>,
     /// Everything that it was given.
@@ -37,11 +38,11 @@ pub(crate) struct TaskRow {
 }
 
 impl TaskRow {
-    pub(super) fn new(row: &Arc<log::Task>, agent: u32, framework: u32) -> TaskRow {
-        let newest = row.statuses.last();
+    pub(super) fn new(row: &Arc<Task>, agent: u32, framework: u32) -> TaskRow {
+        let newest = row.last_status();
         TaskRow {
-            user: user_of_task(&row.task_info_payload).map(Into::into),
-            given: Amounts::read(&row.resources, |_| true),
+            user: user_of_task(row.info_payload()).map(Into::into),
+            given: Amounts::read(&row.resources(), |_| true),
             since: newest.map_or(row.wall_launched, |it| it.timestamp),
             state: state_of(row),
             agent,
@@ -51,13 +52,13 @@ impl TaskRow {
     }
 
     /// The newest status.
-    pub(crate) fn status(&self) -> Option<&log::TaskStatus> {
-        self.row.statuses.last()
+    pub(crate) fn status(&self) -> Option<Status<'_>> {
+        self.row.last_status()
     }
 }
 
 /// The state that people are told.
-pub(super) fn state_of(row: &log::Task) -> i32 {
+pub(super) fn state_of(row: &Task) -> i32 {
     match row.unreachable {
         true => wire::TaskState::TaskUnreachable as i32,
         false => row.state,

@@ -105,7 +105,7 @@ pub(crate) fn search(tables: &Tables, sight: &Sight, text: &str) -> String {
             sight,
             "tasks",
             text,
-            |it| [&it.row.task_id, &it.row.name],
+            |it| [it.row.task_id.as_str(), it.row.name()],
             |tables, it| {
                 let host = tables.host_of(it).unwrap_or("an agent that is gone");
                 format!("{} on {host}", state_of(it))

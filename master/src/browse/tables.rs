@@ -15,6 +15,7 @@ use crate::{
     shell::usages::{ByAgent, Figures},
     view::{View, sight::Sight},
 };
+use std::cmp::Ordering;
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::{Arc, OnceLock},
@@ -48,6 +49,11 @@ pub(crate) trait Listed: Send + Sync + Sized + 'static {
 
     /// What names a row as long as it exists: parts that are joined by slashes.
     fn key(&self) -> [&str; 3];
+
+    /// The order of two rows by their keys.
+    fn order_of_keys(&self, other: &Self) -> Ordering {
+        self.key().cmp(&other.key())
+    }
 
     /// Whether a reader may see it.
     fn is_seen(&self, tables: &Tables, sight: &Sight) -> bool;
@@ -245,7 +251,7 @@ impl Tables {
     /// What a task used when that was last measured.
     pub(crate) fn usage_of(&self, task: &TaskRow) -> Option<Figures> {
         let agent = self.kept.agents.get(task.agent)?;
-        agent.usage.as_ref()?.of(&task.row.container_id)
+        agent.usage.as_ref()?.of(task.row.container_id())
     }
 
     /// Everything that agents have, those that are away for a moment as well.
@@ -367,7 +373,8 @@ mod tests {
                 .collect(),
             ..Default::default()
         };
-        view.apply_entry(&entry).unwrap();
+        view.apply_entry(&prost::Message::encode_to_vec(&entry))
+            .unwrap();
     }
 
     fn tables(view: &View, usages: &Usages, old: Option<&Tables>) -> Tables {

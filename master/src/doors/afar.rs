@@ -223,14 +223,13 @@ fn user(view: &View, framework: &str, task: &str) -> Option<String> {
     let state = view.state();
     let live = state.tasks_of_framework(&id).map(|(_, row)| row);
     let mut all = live.chain(state.completed_tasks(&id));
-    let row = all.find(|it| it.task_id == task || it.executor_id == task)?;
-    let info = &row.task_info_payload;
-    let own = match !row.executor_id.is_empty() && !names_executor(info) {
+    let row = all.find(|it| it.task_id.as_str() == task || it.executor_id() == task)?;
+    let info = row.info_payload();
+    let own = match !row.executor_id().is_empty() && !names_executor(info) {
         // Of a group the executor alone says it, whose sandbox it is.
         true => {
-            let agent = AgentId::from(row.agent_id.as_str());
-            let executor = state.executor(&id, &agent, &row.executor_id.as_str().into());
-            let executor = executor.filter(|it| it.container_id == row.container_id)?;
+            let executor = state.executor(&id, &row.agent_id, &row.executor_id().into());
+            let executor = executor.filter(|it| it.container_id == row.container_id())?;
             user_of_command(&executor.executor_info_payload)
         }
         false => user_of_task(info),

@@ -21,7 +21,6 @@ use tepui_server::{
     proto::{
         FILE_DESCRIPTOR_SET,
         tepui::{
-            agent::v1::agent_link_server::AgentLinkServer,
             operator::v1::operator_server::{Operator, OperatorServer},
             state::v1::state_server::StateServer,
         },
@@ -67,11 +66,7 @@ pub(crate) fn router(app: &Arc<App>) -> anyhow::Result<Router> {
         .add_service(admitted(app, Realm::ReadWrite, operators))
         .add_service(admitted(app, Realm::Frameworks, states))
         // Its streams ask by themselves, before their first message.
-        .add_service(
-            AgentLinkServer::new(AgentLinks::new(app.clone()))
-                .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(usize::MAX),
-        )
+        .add_service(AgentLinks::new(app.clone()))
         .add_service(health)
         .add_service(reflection);
     Ok(routes.routes().prepare().into_axum_router())

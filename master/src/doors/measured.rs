@@ -58,17 +58,17 @@ fn write(tables: &Tables, sight: &Sight, id: &str) -> Result<String, String> {
     let usage = agent.usage.as_ref();
     let usage = usage.ok_or_else(|| format!("agent {id} has not said yet what is used there\n"))?;
     let tasks = tables.tasks();
-    let tasks = tasks.filter(|it| it.row.agent_id == id && it.is_seen(tables, sight));
+    let tasks = tasks.filter(|it| it.row.agent_id.as_str() == id && it.is_seen(tables, sight));
     let mut writer = Writer::new();
     writer.object(|it| {
         it.double_field("at", usage.at);
         figures(it, usage.machine);
         it.array_field("tasks", |it| {
             for task in tasks {
-                if let Some(used) = usage.of(&task.row.container_id) {
+                if let Some(used) = usage.of(task.row.container_id()) {
                     it.object(|it| {
-                        it.string_field("framework", &task.row.framework_id);
-                        it.string_field("id", &task.row.task_id);
+                        it.string_field("framework", task.row.framework_id.as_str());
+                        it.string_field("id", task.row.task_id.as_str());
                         figures(it, used);
                     });
                 }

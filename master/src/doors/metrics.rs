@@ -33,6 +33,7 @@ use tepui_master_machine::{
     tally::{OfferFate, Tally},
 };
 use tepui_server::{metrics::escape, service::disk, system};
+use tepui_state::Task;
 
 /// What the shell itself knows.
 #[derive(Debug, Clone, Default)]
@@ -386,7 +387,7 @@ fn tallied(metrics: &mut Metrics, prefix: &str, tally: &Tally) {
 
 /// The state in which a task counts, when it has not ended. One that cannot be reached has ended
 /// for frameworks that know of no such state.
-fn alive(task: &log::Task) -> Option<&'static str> {
+fn alive(task: &Task) -> Option<&'static str> {
     let found = ALIVE.iter().find(|(alive, _)| *alive as i32 == task.state);
     found.map(|(_, name)| *name)
 }

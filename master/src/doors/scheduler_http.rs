@@ -129,7 +129,7 @@ impl Drop for Subscription {
 /// 503: its roles are too many just now.
 pub(crate) async fn open(
     app: &App,
-    subscribe: Subscribe,
+    subscribe: Box<Subscribe>,
     client: &Client,
     transport: Transport,
 ) -> Result<(Subscription, Messages), Failure> {
@@ -177,7 +177,7 @@ pub(crate) fn note(client: &Client, session: &Session, first: &Message) {
 
 async fn subscribed(
     app: &App,
-    subscribe: Subscribe,
+    subscribe: Box<Subscribe>,
     client: &Client,
     accept: ContentType,
 ) -> Result<Response, Failure> {

@@ -13,6 +13,7 @@ use tepui_master_machine::{
     },
 };
 use tepui_server::proto::json;
+use tepui_state::Task;
 
 /// Who this master is; the same in every answer until the next term.
 #[derive(Debug, Clone, Default)]
@@ -140,10 +141,10 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, row: &log::Task) {
+    fn add(&mut self, row: &Task) {
         *self.states.entry(row.state).or_default() += 1;
-        self.frameworks.insert(row.framework_id.as_str().into());
-        self.agents.insert(row.agent_id.as_str().into());
+        self.frameworks.insert(row.framework_id.clone());
+        self.agents.insert(row.agent_id.clone());
     }
 
     fn write(&self, it: &mut Writer) {
@@ -161,8 +162,11 @@ pub(crate) fn summary(seen: &Seen, identity: &Identity) -> String {
     let mut by_framework: BTreeMap<&str, Counts> = BTreeMap::new();
     for (id, row) in seen.frameworks() {
         for row in seen.tasks(id, row).chain(seen.completed_tasks(id, row)) {
-            by_agent.entry(&row.agent_id).or_default().add(row);
-            by_framework.entry(&row.framework_id).or_default().add(row);
+            by_agent.entry(row.agent_id.as_str()).or_default().add(row);
+            by_framework
+                .entry(row.framework_id.as_str())
+                .or_default()
+                .add(row);
         }
     }
     let none = Counts::default();

@@ -5,6 +5,7 @@ use crate::view::{sight::Seen, totals};
 use prost::Message;
 use tepui_master_machine::model::{log, secrets, wire};
 use tepui_server::proto::{json, wire as raw};
+use tepui_state::Task;
 
 /// Numbers of the fields of `mesos.v1.TaskInfo` that are cut out of what the framework
 /// sent, without decoding the rest.
@@ -30,21 +31,21 @@ pub(crate) fn state_name(state: i32) -> &'static str {
 }
 
 /// One task.
-pub(crate) fn task(writer: &mut Writer, row: &log::Task) {
-    let info: &[u8] = &row.task_info_payload;
+pub(crate) fn task(writer: &mut Writer, row: &Task) {
+    let info = row.info_payload();
     writer.object(|it| {
-        it.string_field("id", &row.task_id);
-        it.string_field("name", &row.name);
-        it.string_field("framework_id", &row.framework_id);
-        it.string_field("executor_id", &row.executor_id);
-        it.string_field("slave_id", &row.agent_id);
+        it.string_field("id", row.task_id.as_str());
+        it.string_field("name", row.name());
+        it.string_field("framework_id", row.framework_id.as_str());
+        it.string_field("executor_id", row.executor_id());
+        it.string_field("slave_id", row.agent_id.as_str());
         it.string_field("state", state_name(row.state));
-        resources::summary(it.key("resources"), &totals::resources(&row.resources));
+        resources::summary(it.key("resources"), &totals::resources(&row.resources()));
         limits(it, info);
-        it.string_field("role", &row.role);
+        it.string_field("role", row.role());
         it.array_field("statuses", |it| {
-            for status in &row.statuses {
-                self::status(it, status);
+            for status in row.statuses() {
+                self::status(it, &status.decode());
             }
         });
         let user = cut(info, field::COMMAND).and_then(|command| cut(command, field::USER));
@@ -172,7 +173,7 @@ const DEFAULT_LIMIT: usize = 100;
 /// `/tasks`: active, unreachable and completed tasks of registered and completed
 /// frameworks, by the time of their first status, newest first.
 pub(crate) fn tasks(seen: &Seen, query: &Query) -> String {
-    let mut found: Vec<&log::Task> = Vec::new();
+    let mut found: Vec<&Task> = Vec::new();
     let frameworks = seen.frameworks().chain(seen.completed_frameworks());
     for (id, row) in frameworks {
         if query
@@ -186,14 +187,16 @@ pub(crate) fn tasks(seen: &Seen, query: &Query) -> String {
         found.extend(seen.completed_tasks(id, row).map(AsRef::as_ref));
     }
     if let Some(wanted) = &query.task_id {
-        found.retain(|task| task.task_id == *wanted);
+        found.retain(|task| task.task_id.as_str() == wanted);
     }
-    let time = |task: &log::Task| {
-        task.statuses
-            .first()
+    let time = |task: &Task| {
+        task.statuses()
+            .next()
             .map_or(task.wall_launched, |it| it.timestamp)
     };
-    found.sort_by(|one, other| time(one).total_cmp(&time(other)));
+    // A history is read anew with each look at it.
+    let mut found: Vec<(f64, &Task)> = found.into_iter().map(|it| (time(it), it)).collect();
+    found.sort_by(|one, other| one.0.total_cmp(&other.0));
     if !query.ascending {
         found.reverse();
     }
@@ -201,7 +204,7 @@ pub(crate) fn tasks(seen: &Seen, query: &Query) -> String {
     let mut writer = Writer::new();
     writer.object(|it| {
         it.array_field("tasks", |it| {
-            for row in found.into_iter().skip(query.offset).take(limit) {
+            for (_, row) in found.into_iter().skip(query.offset).take(limit) {
                 task(it, row);
             }
         });
@@ -210,9 +213,9 @@ pub(crate) fn tasks(seen: &Seen, query: &Query) -> String {
 }
 
 /// One status for the v1 API.
-pub(crate) fn status_v1(row: &log::Task, status: &log::TaskStatus) -> wire::TaskStatus {
+pub(crate) fn status_v1(row: &Task, status: &log::TaskStatus) -> wire::TaskStatus {
     let some = |bytes: &bytes::Bytes| (!bytes.is_empty()).then(|| bytes.clone());
-    let executor = match (status.executor_id.as_str(), row.executor_id.as_str()) {
+    let executor = match (status.executor_id.as_str(), row.executor_id()) {
         ("", "") => None,
         ("", executor) | (executor, _) => Some(wire::ExecutorId {
             value: executor.to_owned(),
@@ -220,14 +223,14 @@ pub(crate) fn status_v1(row: &log::Task, status: &log::TaskStatus) -> wire::Task
     };
     wire::TaskStatus {
         task_id: wire::TaskId {
-            value: row.task_id.clone(),
+            value: row.task_id.as_str().to_owned(),
         },
         state: status.state,
         message: (!status.message.is_empty()).then(|| status.message.clone()),
         source: status.source,
         reason: status.reason,
         agent_id: Some(wire::AgentId {
-            value: row.agent_id.clone(),
+            value: row.agent_id.as_str().to_owned(),
         }),
         executor_id: executor,
         timestamp: Some(status.timestamp),
@@ -249,39 +252,38 @@ pub(crate) fn status_v1(row: &log::Task, status: &log::TaskStatus) -> wire::Task
 }
 
 /// One task for the v1 API.
-pub(crate) fn task_v1(row: &log::Task) -> wire::Task {
-    let mut info = wire::TaskInfo::decode(row.task_info_payload.clone()).unwrap_or_default();
+pub(crate) fn task_v1(row: &Task) -> wire::Task {
+    let mut info = wire::TaskInfo::decode(row.info_payload()).unwrap_or_default();
     secrets::hide(&mut info);
-    let id = |value: &String| (!value.is_empty()).then(|| value.clone());
+    let id = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     // The newest that the agent sent; the row keeps it apart only while it waits for its
     // acknowledgement. Statuses that masters make have no uuid.
-    let newest = row.statuses.iter().rev().find(|it| !it.uuid.is_empty());
+    let newest = row.statuses().filter(|it| !it.uuid.is_empty()).last();
     let (update_state, update_uuid) = match row.forwarded_uuid.is_empty() {
-        true => (newest.map(|it| it.state), newest.map(|it| it.uuid.clone())),
-        false => (row.forwarded_state, Some(row.forwarded_uuid.clone())),
+        true => (newest.map(|it| it.state), newest.map(|it| it.uuid)),
+        false => (row.forwarded_state, Some(&*row.forwarded_uuid)),
     };
     wire::Task {
-        name: row.name.clone(),
+        name: row.name().to_owned(),
         task_id: wire::TaskId {
-            value: row.task_id.clone(),
+            value: row.task_id.as_str().to_owned(),
         },
         framework_id: wire::FrameworkId {
-            value: row.framework_id.clone(),
+            value: row.framework_id.as_str().to_owned(),
         },
-        executor_id: id(&row.executor_id).map(|value| wire::ExecutorId { value }),
+        executor_id: id(row.executor_id()).map(|value| wire::ExecutorId { value }),
         agent_id: wire::AgentId {
-            value: row.agent_id.clone(),
+            value: row.agent_id.as_str().to_owned(),
         },
         state: row.state,
-        resources: row.resources.clone(),
+        resources: row.resources(),
         limits: info.limits,
         statuses: row
-            .statuses
-            .iter()
-            .map(|status| status_v1(row, status))
+            .statuses()
+            .map(|status| status_v1(row, &status.decode()))
             .collect(),
         status_update_state: update_state,
-        status_update_uuid: update_uuid,
+        status_update_uuid: update_uuid.map(bytes::Bytes::copy_from_slice),
         labels: info.labels,
         discovery: info.discovery,
         container: info.container,

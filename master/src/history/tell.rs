@@ -51,9 +51,9 @@ pub(super) fn tell(happening: Happening) -> Event {
     }
     if let Some(row) = &task {
         event.task = row.task_id.as_str().into();
-        event.name = name(&row.name);
-        event.role = row.role.as_str().into();
-        event.task_user = user_of_task(&row.task_info_payload).map(|it| name(&it));
+        event.name = name(row.name());
+        event.role = row.role().into();
+        event.task_user = user_of_task(row.info_payload()).map(|it| name(&it));
     }
     let (kind, level, text) = words(&what, &mut event);
     event.event = kind.into();

@@ -9,7 +9,7 @@ use tepui_master_machine::{
         wire::{self, TaskState},
     },
 };
-use tepui_state::ClusterState;
+use tepui_state::{ClusterState, EncodedEntry};
 
 const LIMITS: Limits = Limits {
     age: Duration::from_secs(3600),
@@ -38,10 +38,11 @@ impl Master {
         let begun = history.begin(self.folder.path(), "c.1", LIMITS, from as u64, from > 0);
         let (mut witness, thread) = begun.unwrap();
         for (index, entry) in self.entries.iter().enumerate().skip(from) {
-            let (mut entry, index) = (entry.clone(), index as u64 + 1);
-            let mut notes = witness.entry(index, &mut entry);
+            let (bytes, index) = (entry.encode_to_vec(), index as u64 + 1);
+            let mut entry = EncodedEntry::read(&bytes).unwrap();
+            let mut notes = witness.entry(index, &mut entry.head);
             let see = |state: &ClusterState, number, kind: &Kind| notes.see(state, number, kind);
-            self.state.apply_seen((1, index), entry, see).unwrap();
+            self.state.apply_seen((1, index), &entry, see).unwrap();
             witness.tell(notes);
         }
         drop(witness);
@@ -211,7 +212,9 @@ fn what_is_applied_again_after_a_restart_is_told_once() {
     assert_eq!(kinds(&before), ["agent_registered", "agent_unreachable"]);
     // The rows on the disk were those of the first entry.
     let mut first = CommittedState::new(ClusterState::new());
-    first.apply((1, 1), master.entries[0].clone()).unwrap();
+    let bytes = master.entries[0].encode_to_vec();
+    let entry = EncodedEntry::read(&bytes).unwrap();
+    first.apply((1, 1), &entry).unwrap();
     master.state = first;
     master.commit([agent()], None);
     let after = master.live(1);

@@ -7,12 +7,12 @@
 use super::event::Place;
 use std::sync::Arc;
 use tepui_master_machine::model::{
-    id::{AgentId, FrameworkId, TaskId},
+    id::{AgentId, FrameworkId},
     log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
 use tepui_server::system;
-use tepui_state::{ClusterState, LEAVING, is_leaving, is_terminal};
+use tepui_state::{ClusterState, LEAVING, Task, is_leaving, is_terminal};
 
 /// Entries that wait to be written down. One has some hundred happenings at most; what comes when there
 /// is no room is counted, and missed.
@@ -70,7 +70,7 @@ pub(super) struct Happening {
     pub(super) author: Option<String>,
     pub(super) agent: Option<Arc<log::Agent>>,
     pub(super) framework: Option<Arc<log::Framework>>,
-    pub(super) task: Option<Arc<log::Task>>,
+    pub(super) task: Option<Arc<Task>>,
 }
 
 /// Everything of one entry.
@@ -336,7 +336,7 @@ impl Notes {
             return;
         };
         // It is told once, however often it is said.
-        let was_told = row.statuses.last().is_some_and(|it| is_terminal(it.state));
+        let was_told = row.last_status().is_some_and(|it| is_terminal(it.state));
         if !was_told || row.unreachable {
             let (what, row) = (What::Ended(Box::new(status.clone())), row.clone());
             self.about_task(state, number, what, row);
@@ -401,9 +401,9 @@ impl Notes {
         self.push(number, what).framework = framework(state, id);
     }
 
-    fn about_task(&mut self, state: &ClusterState, number: usize, what: What, row: Arc<log::Task>) {
-        let happening = self.about_agent(state, number, what, &row.agent_id);
-        happening.framework = framework(state, &row.framework_id);
+    fn about_task(&mut self, state: &ClusterState, number: usize, what: What, row: Arc<Task>) {
+        let happening = self.about_agent(state, number, what, row.agent_id.as_str());
+        happening.framework = framework(state, row.framework_id.as_str());
         happening.task = Some(row);
     }
 }
@@ -412,8 +412,8 @@ fn framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
     state.framework(&FrameworkId::from(id)).cloned()
 }
 
-fn task<'a>(state: &'a ClusterState, framework: &str, id: &str) -> Option<&'a Arc<log::Task>> {
-    state.task(&FrameworkId::from(framework), &TaskId::from(id))
+fn task<'a>(state: &'a ClusterState, framework: &str, id: &str) -> Option<&'a Arc<Task>> {
+    state.task_named(framework, id)
 }
 
 fn is_away(row: &log::Agent) -> bool {

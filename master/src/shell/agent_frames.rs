@@ -1,13 +1,15 @@
 //! What agents say, as whole messages: long ones come in [pieces](tepui_server::pieces).
 
-use futures_util::StreamExt;
 use std::time::Duration;
 use tepui_server::{
+    frames::Reader,
     pieces::Pieces,
-    proto::tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},
+    proto::{
+        codec,
+        tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},
+    },
 };
 use tokio::{sync::Semaphore, time::timeout};
-use tonic::{Code, Streaming};
 
 /// Messages that are put together at the same time: they are held in memory until they are
 /// whole, whoever sends them.
@@ -35,15 +37,10 @@ impl Joins {
     /// What came cannot be read, and would not be if it came again.
     pub(super) async fn next(
         &self,
-        frames: &mut Streaming<AgentMessage>,
+        frames: &mut Reader,
     ) -> Result<Option<Box<AgentMessage>>, String> {
-        let message = match frames.next().await.map(|it| it.map(Box::new)) {
-            Some(Ok(message)) => message,
-            Some(Err(status)) if status.code() == Code::OutOfRange => {
-                return Err(status.message().to_owned());
-            }
-            // A connection that broke says nothing of the agent.
-            Some(Err(_)) | None => return Ok(None),
+        let Some(message) = frame(frames).await? else {
+            return Ok(None);
         };
         let Some(Kind::Piece(first)) = message.kind else {
             return Ok(Some(message));
@@ -62,22 +59,24 @@ impl Joins {
     }
 }
 
-async fn join(
-    mut piece: Piece,
-    frames: &mut Streaming<AgentMessage>,
-) -> Result<Option<Box<AgentMessage>>, String> {
+/// The next frame. A connection that broke says nothing of the agent, and is no error.
+async fn frame(frames: &mut Reader) -> Result<Option<Box<AgentMessage>>, String> {
+    let read = frames.next(|it| codec::decode(it).map(Box::new)).await;
+    let read = read.map_err(|error| error.to_string())?;
+    read.transpose().map_err(|it| it.message().to_owned())
+}
+
+async fn join(mut piece: Piece, frames: &mut Reader) -> Result<Option<Box<AgentMessage>>, String> {
     let mut pieces = Pieces::default();
     loop {
         let whole = pieces.add(&piece);
         if let Some(message) = whole.map_err(|it| tepui_errors::chain(&it))? {
             return Ok(Some(Box::new(message)));
         }
-        piece = match frames.next().await {
-            Some(Ok(AgentMessage {
-                kind: Some(Kind::Piece(piece)),
-            })) => piece,
-            Some(Ok(_)) => return Err("a message began within another one".to_owned()),
-            Some(Err(_)) | None => return Ok(None),
+        piece = match frame(frames).await?.map(|it| it.kind) {
+            Some(Some(Kind::Piece(piece))) => piece,
+            Some(_) => return Err("a message began within another one".to_owned()),
+            None => return Ok(None),
         };
     }
 }

@@ -11,7 +11,10 @@
 //! were all of them woken by a change of leader, there would be nothing else for a while.
 
 use crate::{
-    doors::{app::App, grpc::admit},
+    doors::{
+        app::App,
+        grpc::{MAX_MESSAGE, admit},
+    },
     shell::{
         agent_frames::Joins,
         destinations::{Destinations, Messages},
@@ -22,13 +25,15 @@ use crate::{
         usages::Usages,
     },
 };
-use futures_util::Stream;
+use axum::body::Body;
+use futures_util::future::BoxFuture;
 use std::{
-    pin::Pin,
+    convert::Infallible,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
+    task::{Context, Poll},
     time::Duration,
 };
 use tepui_master_machine::{
@@ -38,9 +43,10 @@ use tepui_master_machine::{
 };
 use tepui_server::{
     auth::Realm,
-    proto::tepui::agent::v1::{
-        AgentMessage, AnswerPart, Answered, Leader, MasterMessage, Usage,
-        agent_link_server::AgentLink, agent_message,
+    frames,
+    proto::{
+        codec::SmallBuffers,
+        tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
     repeats::Repeats,
 };
@@ -48,7 +54,10 @@ use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{
+    Request, Response, Status, Streaming,
+    server::{Grpc, NamedService},
+};
 
 /// Invitations that wait for their answers. With a round trip of 10 ms that is room for
 /// 100,000 agents a second, more than a machine steps through; with fewer the machine would
@@ -74,8 +83,11 @@ const BETWEEN_TELLING: Duration = Duration::from_millis(5);
 /// still come.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The service.
-#[derive(Debug)]
+/// Bytes of messages that leave together, about.
+const BATCH: usize = 32 << 10;
+
+/// The service. It is written out instead of generated, for the sake of its [`frames`].
+#[derive(Debug, Clone)]
 pub(crate) struct AgentLinks {
     app: Arc<App>,
     turns: Arc<Turns>,
@@ -226,14 +238,40 @@ impl Drop for Session {
     }
 }
 
-#[tonic::async_trait]
-impl AgentLink for AgentLinks {
-    type AttachStream = Pin<Box<dyn Stream<Item = Result<MasterMessage, Status>> + Send>>;
+impl NamedService for AgentLinks {
+    const NAME: &'static str = "tepui.agent.v1.AgentLink";
+}
 
-    async fn attach(
-        &self,
-        request: Request<Streaming<AgentMessage>>,
-    ) -> Result<Response<Self::AttachStream>, Status> {
+impl tower::Service<http::Request<tonic::body::Body>> for AgentLinks {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
+        let attached = match request.uri().path() {
+            "/tepui.agent.v1.AgentLink/Attach" => self.attach(Request::from_http(request)),
+            "/tepui.agent.v1.AgentLink/Answer" => {
+                let links = self.clone();
+                return Box::pin(async move {
+                    let codec = SmallBuffers::default();
+                    let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE);
+                    let answer = tower::service_fn(|it| links.answer(it));
+                    Ok(grpc.client_streaming(answer, request).await.map(Body::new))
+                });
+            }
+            _ => Err(Status::unimplemented("there is no such method")),
+        };
+        let response = attached.unwrap_or_else(Status::into_http);
+        Box::pin(std::future::ready(Ok(response)))
+    }
+}
+
+impl AgentLinks {
+    fn attach(&self, request: Request<tonic::body::Body>) -> Result<http::Response<Body>, Status> {
         let app = &self.app;
         let client = admit(app, Realm::Agents, &request);
         let client = client.inspect_err(|it| self.turns.refused(it.message()))?;
@@ -244,7 +282,8 @@ impl AgentLink for AgentLinks {
         let release = release.map(Arc::from);
         let ends = Arc::<Ends>::default();
         let alive = Alive(ends.clone());
-        let (frames, turns) = (request.into_inner(), self.turns.clone());
+        let frames = frames::Reader::new(Body::new(request.into_inner()), MAX_MESSAGE);
+        let turns = self.turns.clone();
         let reader = tokio::spawn(async move { read(frames, principal, &turns, &alive).await });
         let outgoing = Outgoing {
             app: app.clone(),
@@ -260,11 +299,11 @@ impl AgentLink for AgentLinks {
             is_over: false,
             _reader: Reader(reader),
         };
-        let messages = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
-            let message = outgoing.next().await?;
-            Some((Ok(message), outgoing))
+        // Boxed, for it is handed on with each batch.
+        let batches = futures_util::stream::unfold(Box::new(outgoing), |mut outgoing| async move {
+            Some((outgoing.batch().await?, outgoing))
         });
-        Ok(Response::new(Box::pin(messages)))
+        Ok(frames::answer(batches))
     }
 
     async fn answer(
@@ -320,7 +359,7 @@ impl Drop for Alive {
 /// Hands the agent's frames to the machine, while there is one. Ends with the agent's half of
 /// the stream, or with one that cannot be read: the agent is told, or it would send it again.
 async fn read(
-    mut frames: Streaming<AgentMessage>,
+    mut frames: frames::Reader,
     principal: Option<Principal>,
     turns: &Turns,
     Alive(ends): &Alive,
@@ -386,30 +425,45 @@ enum Event {
 }
 
 impl Outgoing {
-    /// The next message for the agent; `None` at the end of the link.
-    async fn next(&mut self) -> Option<MasterMessage> {
-        while !self.is_over {
+    /// The next messages for the agent, as many as wait; `None` at the end of the link.
+    async fn batch(&mut self) -> Option<Vec<u8>> {
+        let mut batch = Vec::new();
+        while !self.is_over && (batch.is_empty() || batch.len() < BATCH && self.has_more()) {
             let message = match self.current.is_some() {
-                true => self.converse().await?,
-                false => self.idle().await?,
+                true => self.converse().await,
+                false => self.idle().await,
             };
-            if let Some(message) = message {
-                return Some(message);
+            match message {
+                Some(Some(message)) => frames::put(&*message, &mut batch),
+                Some(None) => {}
+                None => self.is_over = true,
             }
         }
-        None
+        (!batch.is_empty()).then_some(batch)
+    }
+
+    /// Whether the machine has said more already.
+    fn has_more(&self) -> bool {
+        self.current.as_ref().is_some_and(|(it, _)| it.has_more())
     }
 
     /// With a session: what the machine says. The outer `None` ends the link, the inner one
     /// stands for nothing to send.
-    async fn converse(&mut self) -> Option<Option<MasterMessage>> {
+    async fn converse(&mut self) -> Option<Option<Box<MasterMessage>>> {
         let (messages, term) = self.current.as_mut()?;
         let late = self.place.as_ref().map(|(_, at)| *at);
+        let patience = async {
+            match late {
+                // Apart, and made only then: each agent has this future for as long as it is silent.
+                Some(at) => Box::pin(sleep_until(at)).await,
+                None => std::future::pending().await,
+            }
+        };
         let event = tokio::select! {
             biased;
             message = messages.recv() => Event::Message(message),
             () = self.ends.gone.notified() => Event::Gone,
-            () = sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some() => Event::Late,
+            () = patience => Event::Late,
         };
         match event {
             Event::Message(Some(Message::ToAgent(message))) => {
@@ -424,7 +478,7 @@ impl Outgoing {
                 if matches!(message.kind, Some(Kind::Registered(_) | Kind::Refused(_))) {
                     self.place = None;
                 }
-                Some(Some(*message))
+                Some(Some(message))
             }
             Event::Gone => self.refuse_unread().map(Some),
             // The machine has done with this link, the agent may open another one.
@@ -450,21 +504,21 @@ impl Outgoing {
 
     /// The last word on a link whose reading half has ended: why, if the agent can do something
     /// about it.
-    fn refuse_unread(&mut self) -> Option<MasterMessage> {
+    fn refuse_unread(&mut self) -> Option<Box<MasterMessage>> {
         self.is_over = true;
         let message = self.ends.problem.get()?.clone();
         self.turns.refused(&message);
-        Some(MasterMessage {
+        Some(Box::new(MasterMessage {
             fence: None,
             kind: Some(Kind::Refused(link::Refused {
                 message,
                 shutdown: false,
             })),
-        })
+        }))
     }
 
     /// Without a session: tells who leads, or begins a session when this master does.
-    async fn idle(&mut self) -> Option<Option<MasterMessage>> {
+    async fn idle(&mut self) -> Option<Option<Box<MasterMessage>>> {
         // The first word comes at once: an agent does not wait for one as it does with masters
         // of older releases.
         if self.told.is_none() || self.had_session {
@@ -500,17 +554,21 @@ impl Outgoing {
         }
     }
 
-    fn tell(&mut self, leader: Leader) -> MasterMessage {
+    fn tell(&mut self, leader: Leader) -> Box<MasterMessage> {
         self.had_session = false;
         self.told = Some(leader.clone());
-        MasterMessage {
+        Box::new(MasterMessage {
             fence: None,
             kind: Some(Kind::Leader(leader)),
-        }
+        })
     }
 
     /// Begins a session; nothing when the leadership has ended meanwhile.
-    fn invite(&mut self, fence: link::Fence, place: OwnedSemaphorePermit) -> Option<MasterMessage> {
+    fn invite(
+        &mut self,
+        fence: link::Fence,
+        place: OwnedSemaphorePermit,
+    ) -> Option<Box<MasterMessage>> {
         let (connection, messages) = self.app.destinations.stream();
         let session = Session {
             connection,
@@ -537,10 +595,10 @@ impl Outgoing {
             masters: self.leadership.borrow().masters.clone(),
             own,
         };
-        Some(MasterMessage {
+        Some(Box::new(MasterMessage {
             fence: Some(fence),
             kind: Some(Kind::Leader(leader)),
-        })
+        }))
     }
 }
 

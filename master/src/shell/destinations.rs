@@ -62,6 +62,11 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
+    /// Whether a message waits.
+    pub(crate) fn has_more(&self) -> bool {
+        self.receiver.len() > 0
+    }
+
     /// The next message, in order; `None` when the stream was closed.
     pub(crate) async fn recv(&mut self) -> Option<Message> {
         loop {

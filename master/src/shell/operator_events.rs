@@ -26,6 +26,7 @@ use tepui_master_machine::{
     output::ViewChange,
 };
 use tepui_server::proto::{media::ContentType, recordio};
+use tepui_state::Task;
 use tokio::sync::mpsc;
 
 /// Whose an event is: who may not see that does not hear of it.
@@ -48,13 +49,13 @@ impl Subject {
         Subject::Framework(row.map(|it| user_of_framework(it)).unwrap_or_default())
     }
 
-    fn task(view: &View, row: &log::Task) -> Subject {
-        let framework = view.state().framework(&row.framework_id.as_str().into());
+    fn task(view: &View, row: &Task) -> Subject {
+        let framework = view.state().framework(&row.framework_id);
         Subject::Task {
             framework: framework
                 .map(|it| user_of_framework(it))
                 .unwrap_or_default(),
-            task: user_of_task(&row.task_info_payload),
+            task: user_of_task(row.info_payload()),
         }
     }
 }
@@ -233,7 +234,7 @@ impl Feed {
     ) {
         match kind {
             Kind::LaunchTask(launch) => {
-                if let Some(row) = &launch.task {
+                if let Some(row) = &launch.task.as_ref().map(Task::from) {
                     let task = tasks::task_v1(row);
                     let mut event = of(event::Type::TaskAdded);
                     event.task_added = Some(event::TaskAdded { task });
@@ -256,11 +257,11 @@ impl Feed {
                 let reason = Some(wire::task_status::Reason::FrameworkRemoved as i32);
                 for task in view.state().completed_tasks(&id) {
                     // Others have ended before, by operations of their own.
-                    let with_it = |it: &&log::TaskStatus| {
+                    let with_it = |it: &tepui_state::Status<'_>| {
                         it.reason == reason && it.timestamp == removed.wall_time
                     };
-                    if let Some(status) = task.statuses.last().filter(with_it) {
-                        events.push(updated(view, task, status, status.state));
+                    if let Some(status) = task.last_status().filter(with_it) {
+                        events.push(updated(view, task, &status.decode(), status.state));
                     }
                 }
                 self.frameworks.remove(&id);
@@ -357,17 +358,17 @@ fn task_updated(view: &View, update: &log::UpdateTask) -> Option<Encoded> {
     let state = view.state();
     let row = state.task(&framework_id, &task_id).or_else(|| {
         let mut completed = state.completed_tasks(&framework_id);
-        completed.find(|row| row.task_id == update.task_id)
+        completed.find(|row| row.task_id.as_str() == update.task_id)
     })?;
     let latest = update.latest_state.unwrap_or(status.state);
     Some(updated(view, row, status, latest))
 }
 
-fn updated(view: &View, row: &log::Task, status: &log::TaskStatus, state: i32) -> Encoded {
+fn updated(view: &View, row: &Task, status: &log::TaskStatus, state: i32) -> Encoded {
     let mut event = of(event::Type::TaskUpdated);
     event.task_updated = Some(event::TaskUpdated {
         framework_id: wire::FrameworkId {
-            value: row.framework_id.clone(),
+            value: row.framework_id.as_str().to_owned(),
         },
         status: tasks::status_v1(row, status),
         state,
@@ -394,7 +395,8 @@ mod tests {
             operations: operations.collect(),
             ..Default::default()
         };
-        view.apply_entry(&entry).unwrap();
+        view.apply_entry(&prost::Message::encode_to_vec(&entry))
+            .unwrap();
         changes.iter().for_each(|it| view.apply_change(it));
         let events = feed.events(view, &entry.operations, changes);
         events.iter().map(|it| it.event.r#type()).collect()
@@ -494,7 +496,8 @@ mod tests {
             }],
             ..Default::default()
         };
-        view.apply_entry(&entry).unwrap();
+        view.apply_entry(&prost::Message::encode_to_vec(&entry))
+            .unwrap();
         feed.update(&view, &entry.operations, &[connection(true)]);
         assert!(slow_items.is_closed());
         assert!(matches!(quick_items.try_recv(), Ok(Item::Begin(_))));

@@ -25,7 +25,7 @@ use tepui_replication::{
     Prepared, Replica, RowChanges, Store,
 };
 use tepui_server::proto::tepui::raft::v1::Member;
-use tepui_state::{ClusterState, decode_entry};
+use tepui_state::{ClusterState, EncodedEntry};
 
 /// Bytes of disk without which a master does not begin: what opening a store writes, and a little.
 const LEAST_ROOM: u64 = 2 << 20;
@@ -136,18 +136,18 @@ struct Receiver {
 
 impl Listener for Receiver {
     fn on_committed(&mut self, entry: Committed) -> Result<(), BoxError> {
-        let mut decoded = decode_entry(&entry.data)?;
+        let mut encoded = EncodedEntry::read(&entry.data)?;
         let at = (entry.term, entry.sequence);
         let old = match &mut self.witness {
             Some(witness) => {
-                let mut notes = witness.entry(entry.index, &mut decoded);
+                let mut notes = witness.entry(entry.index, &mut encoded.head);
                 let see =
                     |state: &ClusterState, number, kind: &Kind| notes.see(state, number, kind);
-                let old = self.committed.lock().apply_seen(at, decoded, see)?;
+                let old = self.committed.lock().apply_seen(at, &encoded, see)?;
                 witness.tell(notes);
                 old
             }
-            None => self.committed.lock().apply(at, decoded)?,
+            None => self.committed.lock().apply(at, &encoded)?,
         };
         drop_elsewhere(old);
         if entry.term == self.leading {

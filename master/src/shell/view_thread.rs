@@ -11,9 +11,10 @@ use crate::{
     },
     view::View,
 };
+use bytes::Bytes;
 use std::{sync::Arc, thread::JoinHandle};
-use tepui_master_machine::{model::log, output::ViewChange, reign::Show};
-use tepui_state::ClusterState;
+use tepui_master_machine::{output::ViewChange, reign::Show};
+use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 
 /// What the view thread is told.
@@ -83,8 +84,9 @@ impl ViewHandle {
     }
 }
 
-/// Operations that a view may be behind, at most: what they bring is held until then.
-const BEHIND: usize = 32_768;
+/// Bytes of entries that a view may be behind, at most: more than a second has, so that it need not apply them. The
+/// log's tail holds the same bytes.
+const BEHIND: usize = 32 << 20;
 
 /// The view, and committed entries that nobody has looked at yet. A busy leader shares all of its rows with
 /// readers every second, and what is still waiting then need not be applied at all.
@@ -94,8 +96,8 @@ struct Latest {
     /// Of a machine that was born again. It takes over who is connected with the next change, and
     /// readers do not see it without.
     reborn: Option<View>,
-    entries: Vec<Arc<log::Entry>>,
-    operations: usize,
+    entries: Vec<Bytes>,
+    bytes: usize,
     /// The view as readers have it.
     cached: Option<Arc<View>>,
 }
@@ -109,7 +111,7 @@ impl Latest {
         };
     }
 
-    fn show(&mut self, entry: Option<Arc<log::Entry>>, changes: &[ViewChange], feed: &mut Feed) {
+    fn show(&mut self, entry: Option<Bytes>, changes: &[ViewChange], feed: &mut Feed) {
         self.cached = None;
         if let Some(reborn) = self.reborn.take() {
             self.forget_entries();
@@ -117,10 +119,9 @@ impl Latest {
         }
         // Who subscribes is told of each entry, with the rows as they are behind it.
         let has_readers = !feed.is_empty();
-        let operations = entry.iter().map(|it| it.operations.len()).sum::<usize>();
-        self.operations += operations;
+        self.bytes += entry.as_ref().map_or(0, Bytes::len);
         self.entries.extend(entry.clone());
-        if has_readers || self.operations > BEHIND {
+        if has_readers || self.bytes > BEHIND {
             self.catch_up();
         }
         let Some(view) = &mut self.view else { return };
@@ -128,11 +129,9 @@ impl Latest {
             view.apply_change(change);
         }
         if has_readers {
-            feed.update(
-                view,
-                entry.as_ref().map_or(&[], |it| &it.operations),
-                changes,
-            );
+            // One that cannot be read was told of when it was applied.
+            let entry = entry.and_then(|it| decode_entry(&it).ok());
+            feed.update(view, &entry.unwrap_or_default().operations, changes);
         }
     }
 
@@ -148,7 +147,7 @@ impl Latest {
 
     fn forget_entries(&mut self) {
         self.entries.clear();
-        self.operations = 0;
+        self.bytes = 0;
     }
 
     fn catch_up(&mut self) {
@@ -160,7 +159,7 @@ impl Latest {
                 tracing::error!(%error, "the view cannot apply a committed entry");
             }
         }
-        self.operations = 0;
+        self.bytes = 0;
     }
 
     /// A copy for readers; nothing while nobody leads.

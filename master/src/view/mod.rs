@@ -116,15 +116,13 @@ impl View {
         &self.state
     }
 
-    /// Applies one committed entry.
+    /// Applies one committed entry, as the log has it.
     ///
     /// # Errors
     /// When the rows cannot take it: the replica must stop.
-    pub(crate) fn apply_entry(
-        &mut self,
-        entry: &log::Entry,
-    ) -> Result<(), tepui_state::ApplyError> {
-        self.state.apply_entry(entry)
+    pub(crate) fn apply_entry(&mut self, entry: &[u8]) -> Result<(), tepui_state::ApplyError> {
+        let entry = tepui_state::EncodedEntry::read(entry)?;
+        self.state.apply_encoded(&entry, |_, _, _| {})
     }
 
     /// Holds the rows of `state`, which are the same, in place of its own.

@@ -14,6 +14,7 @@ use tepui_master_machine::{
     model::{Principal, id::FrameworkId, log, wire},
 };
 use tepui_server::{proto::wire as raw, rules::roles_of};
+use tepui_state::Task;
 
 /// The permissions of one reader.
 #[derive(Debug, Clone, Default)]
@@ -216,7 +217,7 @@ impl Seen {
         &self,
         id: &FrameworkId,
         framework: &log::Framework,
-    ) -> impl Iterator<Item = &Arc<log::Task>> {
+    ) -> impl Iterator<Item = &Arc<Task>> {
         let permitted = self.of_tasks(framework);
         let all = self.view.state().tasks_of_framework(id);
         all.map(|(_, row)| row).filter(move |row| permitted(row))
@@ -227,7 +228,7 @@ impl Seen {
         &self,
         id: &FrameworkId,
         framework: &log::Framework,
-    ) -> impl Iterator<Item = &Arc<log::Task>> {
+    ) -> impl Iterator<Item = &Arc<Task>> {
         let permitted = self.of_tasks(framework);
         let all = self.view.state().completed_tasks(id);
         all.filter(move |row| permitted(row))
@@ -254,7 +255,7 @@ impl Seen {
     }
 
     /// Which tasks of a framework are seen; users are read where that matters alone.
-    fn of_tasks(&self, framework: &log::Framework) -> impl Fn(&log::Task) -> bool {
+    fn of_tasks(&self, framework: &log::Framework) -> impl Fn(&Task) -> bool {
         let limited = self
             .sight
             .limits
@@ -262,7 +263,7 @@ impl Seen {
             .then(|| user_of_framework(framework));
         move |row| {
             limited.as_ref().is_none_or(|framework| {
-                let own = user_of_task(&row.task_info_payload);
+                let own = user_of_task(row.info_payload());
                 self.sight.task(own.as_ref().unwrap_or(framework))
             })
         }

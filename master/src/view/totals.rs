@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use tepui_master_machine::model::{
     Quantities, Resources, Role, Scalar,
     id::{AgentId, FrameworkId},
-    log,
     resources::Value,
     wire,
 };
+use tepui_state::Task;
 
 /// Used and offered resources.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +22,21 @@ pub(crate) struct Use {
 /// Resources of rows that the log holds are valid: they were checked before they went in.
 pub(crate) fn resources(wire: &[wire::Resource]) -> Resources {
     Resources::from_wire(wire).unwrap_or_default()
+}
+
+/// Reads the resources of tasks, once for those that follow each other and have the same.
+#[derive(Debug, Default)]
+pub(crate) struct Alike<'a> {
+    last: Option<(&'a [u8], Resources)>,
+}
+
+impl<'a> Alike<'a> {
+    pub(crate) fn resources_of(&mut self, task: &'a Task) -> &Resources {
+        let key = task.resources_key();
+        self.last.take_if(|(last, _)| *last != key);
+        let read = || (key, resources(&task.resources()));
+        &self.last.get_or_insert_with(read).1
+    }
 }
 
 /// Amounts by name, as `/roles` shows them: of ranges and sets how many members they have.
@@ -40,16 +55,16 @@ fn amounts(resources: &Resources) -> Quantities {
 }
 
 /// Whether a task holds resources on its agent.
-pub(crate) fn holds_resources(task: &log::Task) -> bool {
+pub(crate) fn holds_resources(task: &Task) -> bool {
     !task.unreachable && !tepui_state::is_terminal(task.state)
 }
 
 /// What tasks and executors on an agent use, and what is offered of it.
 pub(crate) fn of_agent(view: &View, id: &AgentId) -> Use {
-    let mut sum = Use::default();
+    let (mut sum, mut alike) = (Use::default(), Alike::default());
     for (_, _, task) in view.state().tasks_of_agent(id) {
         if holds_resources(task) {
-            sum.used.add(&resources(&task.resources));
+            sum.used.add(alike.resources_of(task));
         }
     }
     for (_, _, executor) in view.state().executors_of_agent(id) {
@@ -63,10 +78,10 @@ pub(crate) fn of_agent(view: &View, id: &AgentId) -> Use {
 
 /// What a framework uses and is offered.
 pub(crate) fn of_framework(view: &View, id: &FrameworkId) -> Use {
-    let mut sum = Use::default();
+    let (mut sum, mut alike) = (Use::default(), Alike::default());
     for (_, task) in view.state().tasks_of_framework(id) {
         if holds_resources(task) {
-            sum.used.add(&resources(&task.resources));
+            sum.used.add(alike.resources_of(task));
         }
     }
     for executor in view.state().executors_of_framework(id) {

@@ -84,7 +84,7 @@ pub struct Offers {
 }
 
 /// A task in this state holds its resources.
-fn holds(task: &tepui_model::log::Task) -> bool {
+fn holds(task: &tepui_state::Task) -> bool {
     let state = wire::TaskState::try_from(task.state);
     !task.completed && !task.unreachable && !state.is_ok_and(super::updates::ends)
 }
@@ -162,7 +162,7 @@ impl Offers {
         let mut used = Amounts::default();
         for (_, _, task) in state.tasks_of_agent(agent) {
             if holds(task) {
-                used.add(&task.resources);
+                used.add(&task.resources());
             }
         }
         for (_, _, executor) in state.executors_of_agent(agent) {
@@ -436,8 +436,8 @@ impl Offers {
 fn used_by_tasks(state: &ClusterState, of: &impl Fn(&str) -> bool) -> BTreeMap<String, i64> {
     let mut amounts = Amounts::default();
     for (_, _, task) in state.tasks() {
-        if holds(task) && of(&task.role) {
-            amounts.add(&task.resources);
+        if holds(task) && of(task.role()) {
+            amounts.add(&task.resources());
         }
     }
     amounts.unreserved

@@ -20,7 +20,7 @@ use tepui_replication_node::{
     Committed, Config, Driver, Effect, Input, News, Node, NodeId, Office, Outgoing, Pace, Persist,
     StepError, Ticket,
 };
-use tepui_state::{ClusterState, decode_entry};
+use tepui_state::{ClusterState, EncodedEntry, decode_entry};
 
 /// Batches of one sync, at most.
 const MAX_GROUP: usize = 256;
@@ -240,7 +240,8 @@ impl Process {
             }
         };
         let decided = (entry.term, entry.sequence);
-        if let Err(error) = self.committed.apply(decided, decoded.clone()) {
+        let encoded = EncodedEntry::read(&entry.data);
+        if let Err(error) = encoded.and_then(|it| self.committed.apply(decided, &it)) {
             core.violate("apply", format!("entry {}: {error}", entry.index));
             return Err(Fatal(error.to_string()));
         }

@@ -196,7 +196,11 @@ fn agent_message(world: &mut World, words: &Words<'_>, kind: link::agent_message
 
 pub fn register(world: &mut World, words: &Words<'_>) -> Input {
     let register = registration(words, world.replica.cluster().term);
-    agent_message(world, words, link::agent_message::Kind::Register(register))
+    agent_message(
+        world,
+        words,
+        link::agent_message::Kind::Register(Box::new(register)),
+    )
 }
 
 /// The small frame of an agent that would register like this. Containers are those that the
@@ -220,7 +224,7 @@ fn reattach(world: &mut World, words: &Words<'_>) -> Input {
             task.task_id.as_str().into(),
         );
         let row = world.replica.task(&id.0, &id.1);
-        let container = row.map_or("c", |row| row.container_id.as_str());
+        let container = row.map_or("c", |row| row.container_id());
         let ended = tepui_state::is_terminal(task.state);
         digest.task(&task.framework_id, &task.task_id, container, ended);
     }

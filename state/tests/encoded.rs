@@ -1,0 +1,221 @@
+//! Rows that stay encoded, and operations that are never decoded, against what prost makes of the same.
+
+use bytes::Bytes;
+use proptest::{collection::vec, option, prelude::*};
+use prost::Message;
+use tepui_state::{
+    ApplyError, ClusterState, EncodedEntry, RowKey, Task,
+    model::{
+        log::{self, operation::Kind},
+        probes::ProbeStatus,
+        wire::{self, TaskState},
+    },
+};
+
+/// Empty, short, or so long that its length takes two bytes.
+fn text() -> impl Strategy<Value = String> {
+    prop_oneof![Just(String::new()), "\\PC{1,6}", "[a-z]{130}"]
+}
+
+fn bytes() -> impl Strategy<Value = Bytes> {
+    text().prop_map(Bytes::from)
+}
+
+/// Defaults are left out of a message, and negative numbers take ten bytes.
+fn number() -> impl Strategy<Value = i32> {
+    prop_oneof![Just(0), 1..14, any::<i32>()]
+}
+
+fn time() -> impl Strategy<Value = f64> {
+    prop_oneof![Just(0.0), -1e10..1e10]
+}
+
+prop_compose! {
+    fn status()(
+        (state, reason, source) in (number(), option::of(number()), option::of(number())),
+        (uuid, payload, message, executor_id) in (bytes(), bytes(), text(), text()),
+        (healthy, unreachable_time_ns, timestamp) in (any::<Option<bool>>(), any::<Option<u64>>(), time()),
+        probes in 0..2_usize,
+    ) -> log::TaskStatus {
+        log::TaskStatus {
+            state, uuid, reason, source, healthy, timestamp, message, unreachable_time_ns, executor_id,
+            container_status_payload: payload.clone(),
+            labels_payload: payload.clone(),
+            check_status_payload: payload.clone(),
+            limitation_payload: payload,
+            probe_statuses: vec![ProbeStatus::default(); probes],
+        }
+    }
+}
+
+prop_compose! {
+    // Names every field: one that is added to the message has to be added to the row.
+    fn task()(
+        [framework_id, task_id, agent_id, executor_id, container_id, role, name] in [(); 7].map(|()| text()),
+        (task_info_payload, forwarded_uuid) in (bytes(), bytes()),
+        (state, forwarded_state, wall_launched) in (number(), option::of(number()), time()),
+        (unreachable, kill_intended, completed) in any::<(bool, bool, bool)>(),
+        ring_sequence in prop_oneof![Just(0), any::<u64>()],
+        resources in vec(text(), 0..3),
+        statuses in vec(status(), 0..3),
+    ) -> log::Task {
+        let resources = resources.into_iter().map(|name| wire::Resource { name, ..Default::default() });
+        log::Task {
+            framework_id, task_id, agent_id, executor_id, container_id, task_info_payload, role, state, statuses,
+            forwarded_state, forwarded_uuid, unreachable, kill_intended, wall_launched, completed, name, ring_sequence,
+            resources: resources.collect(),
+        }
+    }
+}
+
+fn entry(kinds: impl IntoIterator<Item = Kind>) -> Vec<u8> {
+    let operations = kinds
+        .into_iter()
+        .map(|it| log::Operation { kind: Some(it) });
+    let entry = log::Entry {
+        cluster_time_ns: 7,
+        operations: operations.collect(),
+        ..Default::default()
+    };
+    entry.encode_to_vec()
+}
+
+/// Applies an entry; the numbers of the operations that were shown.
+fn apply(state: &mut ClusterState, entry: &[u8]) -> Result<Vec<usize>, ApplyError> {
+    let mut seen = Vec::new();
+    state.apply_encoded(&EncodedEntry::read(entry)?, |_, it, _| seen.push(it))?;
+    Ok(seen)
+}
+
+fn update(state: TaskState) -> Kind {
+    Kind::UpdateTask(Box::new(log::UpdateTask {
+        framework_id: "F".into(),
+        task_id: "t".into(),
+        status: Some(log::TaskStatus {
+            state: state.into(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }))
+}
+
+fn kill(task_id: &str) -> log::command::Kind {
+    log::command::Kind::Kill(log::Kill {
+        task_id: task_id.into(),
+        ..Default::default()
+    })
+}
+
+/// An agent, and a task on it whose command is pending.
+fn beginning() -> [Kind; 2] {
+    let agent = log::Agent {
+        agent_id: "A".into(),
+        ..Default::default()
+    };
+    let launch = log::LaunchTask {
+        task: Some(log::Task {
+            framework_id: "F".into(),
+            task_id: "t".into(),
+            agent_id: "A".into(),
+            ..Default::default()
+        }),
+        executor: None,
+        command: Some(log::Command {
+            sequence: 300,
+            kind: Some(kill("t")),
+        }),
+    };
+    [
+        Kind::PutAgent(Box::new(log::PutAgent { agent: Some(agent) })),
+        Kind::LaunchTask(Box::new(launch)),
+    ]
+}
+
+proptest! {
+    // The hash of the state is over these bytes, and replicas of other releases compare it.
+    #[test]
+    fn a_task_has_the_bytes_that_prost_makes(task in task()) {
+        let key = RowKey::Task(task.framework_id.as_str().into(), task.task_id.as_str().into());
+        let stored = (Bytes::from(key.to_bytes()), Bytes::from(task.encode_to_vec()));
+        let state = ClusterState::load([stored.clone()]).expect("a row");
+        prop_assert_eq!(state.rows().last(), Some(stored));
+    }
+
+    #[test]
+    fn a_task_says_what_its_message_does(task in task()) {
+        let row = Task::from(&task);
+        prop_assert_eq!(
+            [row.executor_id(), row.container_id(), row.role(), row.name()],
+            [&task.executor_id, &task.container_id, &task.role, &task.name]
+        );
+        prop_assert_eq!(row.info_payload(), &task.task_info_payload);
+        prop_assert_eq!(&row.resources(), &task.resources);
+        prop_assert_eq!(row.statuses().count(), task.statuses.len());
+        for (read, status) in row.statuses().zip(&task.statuses) {
+            prop_assert_eq!(
+                (read.state, read.uuid, read.reason, read.healthy, read.timestamp, read.message()),
+                (status.state, &*status.uuid, status.reason, status.healthy, status.timestamp, &*status.message)
+            );
+        }
+        prop_assert_eq!(row.last_status().map(|it| it.decode()), task.statuses.last().cloned());
+        prop_assert_eq!(row.decode(), task);
+    }
+
+    #[test]
+    fn keys_of_resources_differ_where_these_do(one in task(), other in task()) {
+        let key = |task: &log::Task| Task::from(task).resources_key().to_vec();
+        prop_assert!(one.resources == other.resources || key(&one) != key(&other));
+        let alike = log::Task { resources: one.resources.clone(), role: one.role.clone(), ..other };
+        prop_assert_eq!(key(&one), key(&alike));
+    }
+
+    #[test]
+    fn a_damaged_entry_is_applied_or_refused(changes in vec(any::<(prop::sample::Index, u8)>(), 1..4)) {
+        let mut bytes = entry(beginning().into_iter().chain([update(TaskState::TaskRunning)]));
+        for (at, byte) in changes {
+            *at.get_mut(&mut bytes) = byte;
+        }
+        let mut state = ClusterState::new();
+        if apply(&mut state, &bytes).is_ok() {
+            state.check_invariants();
+        }
+    }
+}
+
+#[test]
+fn an_entry_that_is_cut_off_changes_nothing() {
+    let bytes = entry(beginning());
+    let mut state = ClusterState::new();
+    let outcome = apply(&mut state, &bytes[..bytes.len() - 1]);
+    assert!(
+        matches!(outcome, Err(ApplyError::Malformed(_))),
+        "{outcome:?}"
+    );
+    assert_eq!(state.agents().len(), 0);
+}
+
+#[test]
+fn what_does_not_go_well_is_shown() {
+    let updates = [TaskState::TaskRunning, TaskState::TaskFailed].map(update);
+    let mut state = ClusterState::new();
+    let seen = apply(&mut state, &entry(beginning().into_iter().chain(updates)));
+    assert_eq!(seen.expect("an entry"), [0, 3]);
+    let task = state.task_named("F", "t").expect("launched");
+    assert_eq!(task.statuses().count(), 2);
+    assert_eq!(state.cluster_time().0, 7);
+}
+
+#[test]
+fn a_pending_command_is_found_by_what_it_says() {
+    let mut state = ClusterState::new();
+    apply(&mut state, &entry(beginning())).expect("an entry");
+    let agent = "A".into();
+    let found = state.pending_command(&agent, &kill("t")).expect("pending");
+    let command = log::Command {
+        sequence: 300,
+        kind: Some(kill("t")),
+    };
+    assert_eq!(found.decode(), command);
+    assert!(state.rows().any(|(_, it)| it == command.encode_to_vec()));
+    assert!(state.pending_command(&agent, &kill("other")).is_none());
+}
