@@ -107,8 +107,14 @@ test('who leads?', async () => {
 });
 
 test('where does it run?', async () => {
-  await page.keyboard.press('Control+k');
-  await page.getByRole('combobox', { name: /Agent, task/ }).fill('web.1');
+  const jump = page.getByRole('combobox', { name: /Agent, task/ });
+  // A page that has just been loaded does not listen to keys yet.
+  await until('the page to take the key', async () => {
+    if (await jump.isVisible()) return true;
+    await page.keyboard.press('Control+k');
+    return false;
+  });
+  await jump.fill('web.1');
   await page.getByRole('option', { name: /task web\.1/ }).waitFor();
   await page.keyboard.press('Enter');
   await text('ready to serve').waitFor();
