@@ -7,9 +7,11 @@
 mod caller;
 mod foreign;
 mod jobs;
+mod offers;
 mod ours;
 mod reign;
 mod services;
+mod updates;
 
 use crate::{
     checkers::tasks::Answer,
@@ -19,7 +21,7 @@ use crate::{
     network::{Conn, Frame, Host, addresses},
     random::Random,
     trace::note,
-    workload::{Kind, RACKS, Style},
+    workload::{Kind, Style},
 };
 use bytes::Bytes;
 use foreign::Foreign;
@@ -40,7 +42,6 @@ use tepui_model::wire::{
         call, event,
         offer_constraints::{RoleConstraints, role_constraints::Group},
     },
-    task_status::Reason,
 };
 use tepui_scheduler_machine::{self as machine, Acknowledge, Calls, Receipt, Settings};
 
@@ -1002,262 +1003,6 @@ impl Framework {
             core.checkers.tasks.framework_removed(core.now, &id);
             self.store.tasks.clear();
             self.store.volumes.clear();
-        }
-    }
-
-    fn updated(&mut self, core: &mut Core, status: wire::TaskStatus) {
-        let task = status.task_id.value.clone();
-        let state = status.state();
-        let reason = status.reason.and_then(|it| Reason::try_from(it).ok());
-        note!(
-            core,
-            self.host(),
-            "hears that {task} is {} {reason:?}",
-            state.as_str_name()
-        );
-        let verdict = core.checkers.told(core.now, self.number, &status);
-        core.judge("updates", verdict);
-        let asked = core.checkers.tasks.get(&task);
-        if asked.is_some_and(|it| it.twice) && state == TaskState::TaskError {
-            // The second of that name. The first is not touched by it.
-            return;
-        }
-        // One that nobody knows was never launched, or ended long ago.
-        let over = crate::checkers::updates::ends(state) || state == TaskState::TaskUnknown;
-        if let Some(known) = self.store.tasks.get_mut(&task) {
-            known.state = Some(state);
-            if matches!(state, TaskState::TaskUnreachable | TaskState::TaskLost) {
-                known.kill_taken = false;
-                core.checkers.tasks.kill_void(&task);
-            }
-        } else if !over {
-            // It was lost and is found.
-            let agent = status.agent_id.clone().unwrap_or_default().value;
-            self.store.tasks.insert(
-                task.clone(),
-                Known {
-                    agent,
-                    state: Some(state),
-                    kill: false,
-                    kill_taken: false,
-                },
-            );
-        }
-        let uuid = status.uuid.filter(|it| !it.is_empty());
-        if over {
-            self.store.tasks.remove(&task);
-        }
-        let Some(uuid) = uuid else { return };
-        if self.ours && self.style.slow_ack == 0 {
-            // Its session does.
-            return;
-        }
-        let acknowledge = call::Acknowledge {
-            agent_id: status.agent_id.unwrap_or_default(),
-            task_id: wire::TaskId { value: task },
-            uuid,
-        };
-        match self.random.below(self.style.slow_ack + 1) {
-            0 => self.acknowledge(core, acknowledge),
-            wait => self.later(core, wait, Event::Acknowledge(Box::new(acknowledge))),
-        }
-    }
-
-    fn acknowledge(&mut self, core: &mut Core, acknowledge: call::Acknowledge) {
-        let verdict = core.checkers.updates.acknowledge(&acknowledge.uuid);
-        core.judge("updates", verdict);
-        let call = scheduler::Call {
-            r#type: Some(call::Type::Acknowledge as i32),
-            acknowledge: Some(acknowledge),
-            ..scheduler::Call::default()
-        };
-        self.call(core, call, About::Nothing);
-    }
-
-    fn operation_updated(&mut self, core: &mut Core, status: wire::OperationStatus) {
-        let state = status.state();
-        let id = status
-            .operation_id
-            .clone()
-            .map(|it| it.value)
-            .unwrap_or_default();
-        note!(
-            core,
-            self.host(),
-            "hears that operation {id} is {} {:?}",
-            state.as_str_name(),
-            status.message
-        );
-        let (Some(uuid), Some(operation_id)) = (status.uuid, status.operation_id) else {
-            return;
-        };
-        let acknowledge = call::AcknowledgeOperationStatus {
-            agent_id: status.agent_id,
-            resource_provider_id: None,
-            uuid: uuid.value,
-            operation_id,
-        };
-        match self.random.below(self.style.slow_ack + 1) {
-            0 => self.acknowledge_operation(core, acknowledge),
-            wait => self.later(
-                core,
-                wait,
-                Event::AcknowledgeOperation(Box::new(acknowledge)),
-            ),
-        }
-    }
-
-    fn acknowledge_operation(
-        &mut self,
-        core: &mut Core,
-        acknowledge: call::AcknowledgeOperationStatus,
-    ) {
-        let call = scheduler::Call {
-            r#type: Some(call::Type::AcknowledgeOperationStatus as i32),
-            acknowledge_operation_status: Some(acknowledge),
-            ..scheduler::Call::default()
-        };
-        self.call(core, call, About::Nothing);
-    }
-
-    /// Agrees to leave an agent, or does not.
-    fn answer_inverse(&mut self, core: &mut Core, offers: Vec<wire::InverseOffer>) {
-        for offer in offers {
-            let inverse_offer_ids = vec![offer.id];
-            let filters = Some(wire::Filters {
-                refuse_seconds: Some(*self.random.pick(&[0.0, 1.0, 5.0])),
-            });
-            let call = match self.random.chance(500) {
-                true => scheduler::Call {
-                    r#type: Some(call::Type::AcceptInverseOffers as i32),
-                    accept_inverse_offers: Some(call::AcceptInverseOffers {
-                        inverse_offer_ids,
-                        filters,
-                    }),
-                    ..scheduler::Call::default()
-                },
-                false => scheduler::Call {
-                    r#type: Some(call::Type::DeclineInverseOffers as i32),
-                    decline_inverse_offers: Some(call::DeclineInverseOffers {
-                        inverse_offer_ids,
-                        filters,
-                    }),
-                    ..scheduler::Call::default()
-                },
-            };
-            self.call(core, call, About::Nothing);
-        }
-    }
-
-    // ------------------------------------------------------------ offers
-
-    fn offered(&mut self, core: &mut Core, offers: Vec<wire::Offer>) {
-        if let Some(process) = &self.process {
-            let roles = offers.iter().map(choices::role_of);
-            let mut roles = roles.filter(|it| process.muted || !process.roles.contains(it));
-            if let Some(role) = roles.next() {
-                let text = format!(
-                    "framework {} is offered something as {role}; it subscribed as {:?} and \
-                     suppressed all: {}",
-                    self.number, process.roles, process.muted
-                );
-                core.violate("frameworks", text);
-            }
-        }
-        if let Some(rack) = self.style.rack {
-            let mut agents = offers.iter().map(choices::agent_of);
-            if let Some(agent) = agents.find(|it| it % RACKS != rack) {
-                let text = format!(
-                    "framework {} is offered agent {agent}, which is not in rack {rack}",
-                    self.number
-                );
-                core.violate("frameworks", text);
-            }
-        }
-        core.checkers
-            .frameworks
-            .offered(core.now, self.number, offers.len());
-        match self.style.kind {
-            Kind::Silent => {}
-            Kind::Services { .. } | Kind::Jobs => self.serve(core, Input::Offers(offers)),
-            Kind::Rough => {
-                let Some(process) = &mut self.process else {
-                    return;
-                };
-                if process.kept.is_empty() {
-                    let wait = self.random.below(2 * SECOND);
-                    core.after(
-                        wait,
-                        WorldEvent::Framework(self.number, self.life, Event::AnswerAll),
-                    );
-                }
-                process.kept.extend(offers);
-            }
-            Kind::Hoarder => {
-                let wait = self.random.between(3 * SECOND, 15 * SECOND);
-                self.later(core, wait, Event::Answer(offers));
-            }
-            _ => self.answer_offers(core, offers),
-        }
-    }
-
-    /// Several offers in one call, of several agents now and then.
-    fn answer_roughly(&mut self, core: &mut Core) {
-        let Some(process) = &mut self.process else {
-            return;
-        };
-        let mut kept = std::mem::take(&mut process.kept);
-        kept.sort_by_key(choices::place_of);
-        let together = self.random.chance(100);
-        let same = |left: &wire::Offer, right: &wire::Offer| {
-            choices::place_of(left) == choices::place_of(right)
-        };
-        let groups = kept.chunk_by(|left, right| together || same(left, right));
-        for offers in groups {
-            let (style, random) = (&self.style, &mut self.random);
-            let answer =
-                choices::answer_roughly(core, style, self.number, &mut self.store, random, offers);
-            let about = About::Answer {
-                tasks: answer.tasks,
-                offers: offers.iter().map(|it| it.id.value.clone()).collect(),
-            };
-            self.call(core, answer.call, about);
-        }
-    }
-
-    fn answer_offers(&mut self, core: &mut Core, offers: Vec<wire::Offer>) {
-        for offer in offers {
-            let verdict = core
-                .checkers
-                .frameworks
-                .may_offer(core.now, self.number, &offer);
-            core.judge("frameworks", verdict);
-            let answer = choices::answer(
-                core,
-                &self.style,
-                self.number,
-                &self.principal(),
-                &mut self.store,
-                &mut self.random,
-                &offer,
-            );
-            let tasks = answer.tasks.clone();
-            if !tasks.is_empty() {
-                note!(
-                    core,
-                    self.host(),
-                    "launches {tasks:?} on {}",
-                    offer.agent_id.value
-                );
-            }
-            let about = match self.style.kind {
-                Kind::Picky => About::Refuse(Box::new(offer)),
-                _ => About::Answer {
-                    tasks,
-                    offers: vec![offer.id.value],
-                },
-            };
-            self.call(core, answer.call, about);
         }
     }
 }

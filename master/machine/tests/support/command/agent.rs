@@ -1,0 +1,254 @@
+//! What agents say.
+
+use prost::Message as _;
+use tepui_master_machine::input::Input;
+use tepui_model::digest::{Digest, Head};
+use tepui_model::id::Principal;
+use tepui_model::link;
+use tepui_model::resources::Resources;
+use tepui_model::wire;
+
+use super::{Words, World, operations::revocable, uuid};
+
+/// `words` begin with a verb and the link, and may say `auth=`.
+fn agent_message(world: &mut World, words: &Words<'_>, kind: link::agent_message::Kind) -> Input {
+    Input::AgentMessage {
+        connection: world.connection(words.plain(1)),
+        principal: words.get("auth").map(Principal::from),
+        message: Box::new(link::AgentMessage { kind: Some(kind) }),
+    }
+}
+
+pub fn register(world: &mut World, words: &Words<'_>) -> Input {
+    let register = registration(words, world.replica.cluster().term);
+    agent_message(
+        world,
+        words,
+        link::agent_message::Kind::Register(Box::new(register)),
+    )
+}
+
+/// The small frame of an agent that would register like this. Containers are those that the
+/// log names.
+pub(super) fn reattach(world: &mut World, words: &Words<'_>) -> Input {
+    let register = registration(words, world.replica.cluster().term);
+    let cluster = world.replica.cluster();
+    let mut digest = Digest::new(Head {
+        cluster_id: words.get("cluster").unwrap_or("cluster"),
+        incarnation: words.number("incarnation").unwrap_or(1),
+        info_payload: &register.info_payload,
+        address: &register.address,
+        version: &register.version,
+        capabilities: &register.capabilities,
+        boot_id: &register.boot_id,
+        total: &register.total,
+    });
+    for task in &register.tasks {
+        let id = (
+            task.framework_id.as_str().into(),
+            task.task_id.as_str().into(),
+        );
+        let row = world.replica.task(&id.0, &id.1);
+        let container = row.map_or("c", |row| row.container_id());
+        let ended = tepui_state::is_terminal(task.state);
+        digest.task(&task.framework_id, &task.task_id, container, ended);
+    }
+    let attach = link::Attach {
+        agent_id: register.agent_id,
+        digest: digest.finish(),
+        commands_done: register.commands_done,
+        term: words.number("term").unwrap_or(cluster.term),
+    };
+    agent_message(world, words, link::agent_message::Kind::Attach(attach))
+}
+
+fn registration(words: &Words<'_>, term: u64) -> link::Register {
+    let resources =
+        Resources::parse(words.get("res").unwrap_or("cpus:4;mem:512"), "*").expect("res");
+    let info = wire::AgentInfo {
+        hostname: words.get("host").unwrap_or("h1").to_owned(),
+        port: Some(5051),
+        resources: resources.to_wire(),
+        ..wire::AgentInfo::default()
+    };
+    let total = match words.get("total") {
+        Some(text) => Resources::parse(text, "*").expect("total"),
+        None => resources,
+    };
+    let tasks = words
+        .all("task")
+        .into_iter()
+        .map(|text| {
+            let mut parts = text.split(':');
+            let (framework, task) = parts
+                .next()
+                .and_then(|it| it.split_once('/'))
+                .expect("task=fw/id:STATE");
+            let state = parts.next().expect("a state");
+            let resources = Resources::parse("cpus:1;mem:32", "*")
+                .expect("valid")
+                .allocate(&"*".into());
+            link::AgentTask {
+                framework_id: framework.to_owned(),
+                task_id: task.to_owned(),
+                container_id: "c".to_owned(),
+                state: wire::TaskState::from_str_name(state).expect("a state") as i32,
+                executor_id: task.to_owned(),
+                task_info_payload: wire::TaskInfo {
+                    name: task.to_owned(),
+                    ..Default::default()
+                }
+                .encode_to_vec()
+                .into(),
+                resources: resources.to_wire(),
+                ..link::AgentTask::default()
+            }
+        })
+        .collect();
+    let executors = words.all("executor").into_iter().map(|text| {
+        let (framework, id) = text.split_once('/').expect("executor=fw/id");
+        let info = wire::ExecutorInfo {
+            executor_id: wire::ExecutorId { value: id.into() },
+            ..wire::ExecutorInfo::default()
+        };
+        let resources = Resources::parse("cpus:0.5;mem:32", "*").expect("valid");
+        link::AgentExecutor {
+            framework_id: framework.to_owned(),
+            executor_info_payload: info.encode_to_vec().into(),
+            resources: resources.allocate(&"*".into()).to_wire(),
+            ..link::AgentExecutor::default()
+        }
+    });
+    let fence = words.get("fence").map(|text| {
+        let (incarnation, term) = text.split_once('.').expect("incarnation.term");
+        link::Fence {
+            cluster_id: words.get("cluster").unwrap_or("cluster").to_owned(),
+            incarnation: incarnation.parse().expect("a number"),
+            term: term.parse().expect("a number"),
+        }
+    });
+    let frameworks = words.all("framework").into_iter().map(|id| {
+        let info = wire::FrameworkInfo {
+            id: Some(wire::FrameworkId {
+                value: id.to_owned(),
+            }),
+            name: "adopted".to_owned(),
+            ..wire::FrameworkInfo::default()
+        };
+        info.encode_to_vec().into()
+    });
+    link::Register {
+        agent_id: words.get("id").unwrap_or_default().to_owned(),
+        info_payload: match words.get("garbage") {
+            Some(text) => text.as_bytes().to_vec().into(),
+            None => info.encode_to_vec().into(),
+        },
+        address: words.get("addr").unwrap_or("127.0.0.1:5051").to_owned(),
+        version: words.get("version").unwrap_or("0.1.0").to_owned(),
+        capabilities: match words.get("caps") {
+            Some(_) => words.list("caps"),
+            None => vec![
+                "MULTI_ROLE".into(),
+                "HIERARCHICAL_ROLE".into(),
+                "RESERVATION_REFINEMENT".into(),
+            ],
+        },
+        boot_id: words.get("boot").unwrap_or("b1").to_owned(),
+        total: total.to_wire(),
+        commands_done: words.number("done").unwrap_or_default(),
+        fence,
+        tasks,
+        executors: executors.collect(),
+        framework_info_payloads: frameworks.collect(),
+        // The answer to an invitation, unless said otherwise.
+        term: words.number("term").unwrap_or(term),
+        ..link::Register::default()
+    }
+}
+
+pub(super) fn from_agent(world: &mut World, words: &Words<'_>) -> Input {
+    use link::agent_message::Kind;
+    let kind = match words.plain(0) {
+        "pong" => Kind::Pong(link::Pong { connected: true }),
+        "unregister" => Kind::Unregister(link::Unregister {}),
+        // All of it is made revocable, but for what is said with `plain=`.
+        "oversubscribe" => {
+            let mut resources = revocable(words.maybe(2).unwrap_or_default());
+            if let Some(plain) = words.get("plain") {
+                resources.add(&Resources::parse(plain, "*").expect("resources"));
+            }
+            Kind::Oversubscribed(link::Oversubscribed {
+                resources: resources.to_wire(),
+            })
+        }
+        "refused" => Kind::FenceRefused(link::FenceRefused { seen: None }),
+        "hello" => Kind::ExecutorMessage(link::ExecutorMessage {
+            framework_id: words.plain(2).to_owned(),
+            executor_id: words.plain(3).to_owned(),
+            data: b"hello".as_slice().into(),
+        }),
+        "exited" => Kind::ExecutorExited(link::ExecutorExited {
+            framework_id: words.plain(2).to_owned(),
+            executor_id: words.plain(3).to_owned(),
+            status: 9,
+            ..Default::default()
+        }),
+        "done" => Kind::CommandsDone(link::CommandsDone {
+            up_to: words.plain(2).parse().expect("a number"),
+        }),
+        "opupdate" => {
+            let status = wire::OperationStatus {
+                state: wire::OperationState::from_str_name(words.plain(3)).expect("a state") as i32,
+                uuid: Some(wire::Uuid {
+                    value: uuid(words.get("uuid").expect("uuid")),
+                }),
+                ..wire::OperationStatus::default()
+            };
+            let of_id = world.replica.operations();
+            let mut of_id = of_id.filter(|row| row.operation_id == words.plain(2));
+            let row = match words.get("which") {
+                Some("last") => of_id.last(),
+                _ => of_id.next(),
+            };
+            let row = row.map(|row| (row.uuid.clone(), row.framework_id.clone()));
+            let (operation_uuid, framework_id) = row.unwrap_or_default();
+            Kind::OperationUpdate(link::OperationUpdate {
+                framework_id,
+                operation_uuid,
+                latest_state: status.state,
+                status_payload: status.encode_to_vec().into(),
+            })
+        }
+        _ => {
+            let state = |text: &str| wire::TaskState::from_str_name(text).expect("a state") as i32;
+            let (framework, task) = words.plain(2).split_once('/').expect("framework/task");
+            let status = wire::TaskStatus {
+                task_id: wire::TaskId {
+                    value: task.to_owned(),
+                },
+                state: state(words.plain(3)),
+                source: Some(wire::task_status::Source::Executor as i32),
+                uuid: words.get("uuid").map(uuid),
+                executor_id: Some(wire::ExecutorId {
+                    value: task.to_owned(),
+                }),
+                timestamp: Some(world.wall().as_secs()),
+                ..wire::TaskStatus::default()
+            };
+            let update = link::TaskUpdate {
+                framework_id: framework.to_owned(),
+                latest_state: words.get("latest").map_or(status.state, state),
+                status_payload: status.encode_to_vec().into(),
+            };
+            // Before its turn.
+            match words.get("after") {
+                Some(after) => Kind::NextUpdate(link::NextUpdate {
+                    update: Some(update),
+                    after: uuid(after),
+                }),
+                None => Kind::TaskUpdate(update),
+            }
+        }
+    };
+    agent_message(world, words, kind)
+}
