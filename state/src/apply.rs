@@ -129,15 +129,22 @@ impl ClusterState {
     ) -> Result<(), ApplyError> {
         self.compare_hash(&entry.head)?;
         for (number, bytes) in entry.operations().enumerate() {
-            if let Some(routine) = Routine::read(bytes)?.filter(goes_well) {
-                self.apply_routine(routine)?;
-                continue;
+            let mut show = |state: &ClusterState| {
+                let operation = log::Operation::decode(bytes)?;
+                if let Some(kind) = &operation.kind {
+                    see(state, number, kind);
+                }
+                Ok::<_, ApplyError>(operation)
+            };
+            match Routine::read(bytes)? {
+                Some(routine) => {
+                    if !goes_well(&routine) {
+                        show(self)?;
+                    }
+                    self.apply_routine(routine)?;
+                }
+                None => self.apply(&show(self)?)?,
             }
-            let operation = log::Operation::decode(bytes)?;
-            if let Some(kind) = &operation.kind {
-                see(self, number, kind);
-            }
-            self.apply(&operation)?;
         }
         self.advance(ClusterTime(entry.head.cluster_time_ns));
         Ok(())
@@ -161,7 +168,7 @@ impl ClusterState {
     fn apply_routine(&mut self, routine: Routine<'_>) -> Result<(), ApplyError> {
         match routine {
             Routine::Launch(it) => self.launch_task(&it)?,
-            Routine::Update(it) => self.update_task(&it)?,
+            Routine::Update(it) => self.update_task(&it),
             Routine::Acknowledge { task, uuid } => self.acknowledge_task(task, uuid),
             Routine::Remove(it) => self.complete_task(it.framework_id, it.task_id, |_| ()),
             Routine::Confirm { agent_id, up_to } => self.take_commands(agent_id, up_to),
@@ -512,10 +519,9 @@ impl ClusterState {
         Ok(())
     }
 
-    fn update_task(&mut self, it: &Update<'_>) -> Result<(), Malformed> {
+    fn update_task(&mut self, it: &Update<'_>) {
         let (framework, task) = (it.task.framework_id, it.task.task_id);
         if let Some(status) = it.status {
-            let status = Status::read(status)?;
             let row = self.edit_task(framework, task, |row| {
                 row.state = it.latest_state.unwrap_or(status.state);
                 // Statuses that masters make have no uuid and wait for no acknowledgement.
@@ -527,11 +533,10 @@ impl ClusterState {
             });
             // Nearly always. It is not looked for again then.
             if row.is_none_or(|row| row.unreachable == it.unreachable) {
-                return Ok(());
+                return;
             }
         }
         self.set_unreachable(framework, task, it.unreachable);
-        Ok(())
     }
 
     fn acknowledge_task(&mut self, it: Named<'_>, uuid: &[u8]) {
@@ -586,8 +591,7 @@ fn goes_well(routine: &Routine<'_>) -> bool {
     let Routine::Update(update) = routine else {
         return true;
     };
-    let status = update.status.and_then(|it| Status::read(it).ok());
-    status.is_some_and(|it| {
+    update.status.is_some_and(|it| {
         use TaskState::{TaskFinished, TaskRunning, TaskStarting};
         matches!(
             TaskState::try_from(it.state),

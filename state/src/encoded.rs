@@ -13,7 +13,7 @@ use tepui_model::{
     records::{Malformed, Raw, Records},
 };
 
-use crate::apply::ApplyError;
+use crate::{apply::ApplyError, task::Status};
 
 /// Number of `operations` in `tepui.log.v1.Entry`.
 const OPERATIONS: u32 = 3;
@@ -71,7 +71,7 @@ pub(crate) fn append<'a>(operation: &log::Operation, entry: &'a mut Vec<u8>) -> 
 }
 
 /// An operation of which there are thousands a second. The fields are those of its message in `tepui.log.v1`;
-/// messages within it are their bytes.
+/// rows within it are their bytes.
 #[derive(Debug)]
 pub(crate) enum Routine<'a> {
     Launch(Launch<'a>),
@@ -93,7 +93,7 @@ pub(crate) struct Launch<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Update<'a> {
     pub(crate) task: Named<'a>,
-    pub(crate) status: Option<&'a [u8]>,
+    pub(crate) status: Option<Status<'a>>,
     pub(crate) latest_state: Option<i32>,
     pub(crate) unreachable: bool,
 }
@@ -163,7 +163,7 @@ impl<'a> Update<'a> {
         let mut update = Update::default();
         update.task = Named::read(bytes, |it| {
             match it.number {
-                3 => update.status = Some(it.bytes()?),
+                3 => update.status = Some(Status::read(it.bytes()?)?),
                 4 => update.latest_state = Some(it.signed()?),
                 5 => update.unreachable = it.flag()?,
                 _ => {}

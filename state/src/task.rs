@@ -17,6 +17,7 @@ use tepui_model::{
     id::{AgentId, FrameworkId, TaskId},
     log,
     records::Malformed,
+    resources::Resources,
     wire,
 };
 
@@ -195,6 +196,11 @@ impl Task {
         decoded.filter_map(Result::ok).collect()
     }
 
+    /// The same to reckon with. They were checked before they went into the log.
+    pub fn given(&self) -> Resources {
+        Resources::from_wire(&self.resources()).unwrap_or_default()
+    }
+
     /// Bytes that are equal only where [`Task::resources`] are: a key for who keeps what he has read of them.
     pub fn resources_key(&self) -> &[u8] {
         let said = self.said();
@@ -207,6 +213,11 @@ impl Task {
     /// Its history, oldest first; of equal states that follow each other the newest alone.
     pub fn statuses(&self) -> impl Iterator<Item = Status<'_>> {
         repeated(&self.history, STATUSES).filter_map(|it| Status::read(it).ok())
+    }
+
+    /// Those of them that its agent has sent; what masters say has no uuid.
+    pub fn statuses_of_agent(&self) -> impl Iterator<Item = Status<'_>> {
+        self.statuses().filter(|it| !it.uuid.is_empty())
     }
 
     /// The newest of its statuses.

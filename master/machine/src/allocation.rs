@@ -134,7 +134,7 @@ impl Allocation {
 
     /// The resources of a task.
     pub(crate) fn resources_of(&mut self, task: &Task) -> Arc<Resources> {
-        let read = |_: &[u8]| Arc::new(Resources::from_wire(&task.resources()).unwrap_or_default());
+        let read = |_: &[u8]| Arc::new(task.given());
         self.freed.read(task.resources_key(), read).clone()
     }
 

@@ -247,11 +247,7 @@ impl Machine {
         let mut used = self.used_on(agent_id);
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if task.unreachable {
-                used.add(
-                    &Resources::from_wire(&task.resources())
-                        .unwrap_or_default()
-                        .unallocate(),
-                );
+                used.add(&task.given().unallocate());
             }
         }
         let used = used.non_shared().non_revocable();

@@ -240,7 +240,7 @@ impl Machine {
         for (_, task) in self.state.tasks_of_framework(framework_id) {
             let agent_id = task.agent_id.clone();
             if holds_resources(task) {
-                let resources = Resources::from_wire(&task.resources()).unwrap_or_default();
+                let resources = task.given();
                 used.entry(agent_id.clone()).or_default().add(&resources);
             }
             agents.insert(agent_id);

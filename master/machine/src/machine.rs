@@ -276,11 +276,7 @@ impl Machine {
         let mut used = Resources::default();
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if holds_resources(task) {
-                used.add(
-                    &Resources::from_wire(&task.resources())
-                        .unwrap_or_default()
-                        .unallocate(),
-                );
+                used.add(&task.given().unallocate());
             }
         }
         for (_, _, executor) in self.state.executors_of_agent(agent_id) {

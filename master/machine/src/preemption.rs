@@ -372,9 +372,7 @@ impl Machine {
             if !holds_resources(task) || task.kill_intended || !self.is_below(&role, priority) {
                 continue;
             }
-            let Ok(resources) = Resources::from_wire(&task.resources()) else {
-                continue;
-            };
+            let resources = task.given();
             let frees = useful(&resources);
             if !helps(&frees, lacking) {
                 continue;

@@ -181,14 +181,13 @@ impl Drain {
 // an acknowledgement that nothing follows soon: of a task that runs on, or that is no more. A framework that is behind
 // waits for no state of its tasks.
 fn is_awaited(output: &Output, machine: &Machine) -> bool {
-    let is_behind = |it: &str| machine.is_behind(it);
     let is_quiet = |it: &log::Operation| match &it.kind {
         Some(Kind::ConfirmCommands(_) | Kind::RemoveTask(_)) => true,
-        Some(Kind::UpdateTask(it)) => is_behind(&it.framework_id),
+        Some(Kind::UpdateTask(it)) => machine.is_behind(&it.framework_id),
         Some(Kind::AcknowledgeTask(it)) => {
             let (framework, task) = (it.framework_id.as_str(), it.task_id.as_str());
             let row = machine.state().task_named(framework, task);
-            row.is_none_or(|it| runs_on(it)) || is_behind(framework)
+            row.is_none_or(|it| runs_on(it)) || machine.is_behind(framework)
         }
         _ => false,
     };

@@ -224,11 +224,11 @@ impl Machine {
             .state
             .tasks()
             .filter(|(_, _, task)| holds_resources(task));
-        let tasks = tasks.map(|(_, _, task)| Resources::from_wire(&task.resources()));
+        let tasks = tasks.map(|(_, _, task)| task.given());
         let executors = self.state.executors();
-        let executors = executors.map(|executor| Resources::from_wire(&executor.resources));
+        let executors = executors.filter_map(|it| Resources::from_wire(&it.resources).ok());
         for resources in tasks.chain(executors) {
-            for (owner, resources) in resources.unwrap_or_default().allocations() {
+            for (owner, resources) in resources.allocations() {
                 count(&owner, &resources.unreserved().non_revocable());
             }
         }

@@ -46,8 +46,7 @@ pub(crate) fn is_terminal(state: i32) -> bool {
 /// `state`, and from its agent's newest status health, check, probes and container. That the agent
 /// was unreachable says nothing of them.
 pub(crate) fn of_known_task(task: &Task, state: i32, verdict: &Verdict<'_>) -> wire::TaskStatus {
-    // Those of masters have no uuid.
-    let newest = task.statuses().filter(|it| !it.uuid.is_empty()).last();
+    let newest = task.statuses_of_agent().last();
     let mut status = verdict.status();
     status.state = state;
     status.executor_id = (!task.executor_id().is_empty()).then(|| wire::ExecutorId {

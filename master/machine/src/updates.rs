@@ -19,6 +19,8 @@ use crate::statuses::is_terminal;
 const MAX_DETAILS: usize = 64 << 10;
 /// Bytes of what all its probes say: 64 of them with 4 KB of an answer, a name and a message each.
 const MAX_PROBES: usize = 512 << 10;
+/// Changes of a task's state that its agent may tell before the end: the row keeps each. Agents of ours tell fewer.
+const MAX_CHANGES: usize = 32;
 
 /// What an agent says of a task, read.
 #[derive(Debug)]
@@ -89,9 +91,19 @@ fn shorten(status: &mut wire::TaskStatus) {
 
 /// Whether the framework has acknowledged the update with this uuid, and heard of a later one.
 fn is_overtaken(row: &Task, uuid: &[u8]) -> bool {
-    let told = row.statuses().filter(|it| !it.uuid.is_empty());
+    let told = row.statuses_of_agent();
     let newest = told.skip_while(|it| it.uuid != uuid).last();
     !row.unreachable && newest.is_some_and(|it| it.uuid != uuid)
+}
+
+/// Whether this state would be a change too many. That a task has ended is always heard, once.
+fn is_change_too_many(row: &Task, state: i32) -> bool {
+    let (mut changes, mut last) = (0, None);
+    for status in row.statuses_of_agent() {
+        changes += usize::from(last.replace(status.state) != Some(status.state));
+    }
+    let is_end = is_terminal(state) && !last.is_some_and(is_terminal);
+    changes >= MAX_CHANGES && last != Some(state) && !is_end
 }
 
 impl Machine {
@@ -133,22 +145,23 @@ impl Machine {
             return;
         }
         let row = self.state.task(&framework_id, &task_id);
-        if row.is_some_and(|row| row.agent_id != *agent_id) {
-            // Of an older task with this id, or a lie: what the framework runs is not here.
+        let said = status.state;
+        if let Ok(state) = TaskState::try_from(said) {
+            status.state = self.visible_state(&framework_id, state) as i32;
+        }
+        if row.is_some_and(|it| it.agent_id != *agent_id || is_change_too_many(it, status.state)) {
+            // Of an older task with this id, or a lie.
             self.counters.add(Counter::InvalidStatusUpdates);
             self.acknowledge_at_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
             return;
         }
         self.counters.add(Counter::ValidStatusUpdates);
         // Of a task that is no more its end alone is worth a word.
-        let is_of_past = !is_terminal(status.state);
+        let is_of_past = !is_terminal(said);
         if row.map_or(is_of_past, |row| is_overtaken(row, &uuid)) {
             // The framework has acknowledged it and heard of what came then; the agent has not heard that.
             self.acknowledge_at_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
             return;
-        }
-        if let Ok(state) = TaskState::try_from(status.state) {
-            status.state = self.visible_state(&framework_id, state) as i32;
         }
         status.agent_id = Some(agent_id.to_wire());
         let latest = latest.map(|state| self.visible_state(&framework_id, state) as i32);

@@ -125,3 +125,29 @@ fn updates_that_waited_here_count_when_they_are_told() {
         }
     }
 }
+
+/// Its row would grow with each.
+#[test]
+fn an_agent_that_changes_its_mind_for_ever_is_heard_again_at_the_end() {
+    let (mut world, _) = launched(&["t1"]);
+    let mut uuid = 0;
+    let mut is_logged = |state: &str| {
+        uuid += 1;
+        let output = step(
+            &mut world,
+            &format!("update a1 m1-0000/t1 {state} uuid={uuid}"),
+        );
+        // To the framework, or back to the agent, which would send it again.
+        assert_eq!(output.send.len(), 1, "{state}, {uuid}");
+        !output.log.is_empty()
+    };
+    let states = ["TASK_STARTING", "TASK_RUNNING"].into_iter().cycle();
+    for (number, state) in states.take(100).enumerate() {
+        // The same state again takes the place of the last one.
+        assert_eq!(is_logged(state), number < 32 || state == "TASK_RUNNING");
+    }
+    assert!(is_logged("TASK_FINISHED"));
+    assert!(!is_logged("TASK_FAILED") && !is_logged("TASK_RUNNING"));
+    let row = world.machine().state().task_named("m1-0000", "t1");
+    assert_eq!(row.map(|it| it.statuses().count()), Some(33));
+}

@@ -1,7 +1,7 @@
 //! Tasks: `/tasks`, and their part of `/state`.
 
 use super::{json::Writer, resources};
-use crate::view::{sight::Seen, totals};
+use crate::view::sight::Seen;
 use prost::Message;
 use tepui_master_machine::model::{log, secrets, wire};
 use tepui_server::proto::{json, wire as raw};
@@ -40,7 +40,7 @@ pub(crate) fn task(writer: &mut Writer, row: &Task) {
         it.string_field("executor_id", row.executor_id());
         it.string_field("slave_id", row.agent_id.as_str());
         it.string_field("state", state_name(row.state));
-        resources::summary(it.key("resources"), &totals::resources(&row.resources()));
+        resources::summary(it.key("resources"), &row.given());
         limits(it, info);
         it.string_field("role", row.role());
         it.array_field("statuses", |it| {
@@ -256,9 +256,8 @@ pub(crate) fn task_v1(row: &Task) -> wire::Task {
     let mut info = wire::TaskInfo::decode(row.info_payload()).unwrap_or_default();
     secrets::hide(&mut info);
     let id = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-    // The newest that the agent sent; the row keeps it apart only while it waits for its
-    // acknowledgement. Statuses that masters make have no uuid.
-    let newest = row.statuses().filter(|it| !it.uuid.is_empty()).last();
+    // The row keeps it apart only while it waits for its acknowledgement.
+    let newest = row.statuses_of_agent().last();
     let (update_state, update_uuid) = match row.forwarded_uuid.is_empty() {
         true => (newest.map(|it| it.state), newest.map(|it| it.uuid)),
         false => (row.forwarded_state, Some(&*row.forwarded_uuid)),

@@ -183,7 +183,7 @@ impl Notes {
             Kind::KillTask(it) => {
                 // What a framework does with its own tasks is its business.
                 if self.author(number).is_some()
-                    && let Some(row) = task(state, &it.framework_id, &it.task_id)
+                    && let Some(row) = state.task_named(&it.framework_id, &it.task_id)
                 {
                     let row = row.clone();
                     self.about_task(state, number, What::Killed, row);
@@ -332,7 +332,7 @@ impl Notes {
             self.lost += 1;
             return;
         }
-        let Some(row) = task(state, &update.framework_id, &update.task_id) else {
+        let Some(row) = state.task_named(&update.framework_id, &update.task_id) else {
             return;
         };
         // It is told once, however often it is said.
@@ -410,10 +410,6 @@ impl Notes {
 
 fn framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
     state.framework(&FrameworkId::from(id)).cloned()
-}
-
-fn task<'a>(state: &'a ClusterState, framework: &str, id: &str) -> Option<&'a Arc<Task>> {
-    state.task_named(framework, id)
 }
 
 fn is_away(row: &log::Agent) -> bool {

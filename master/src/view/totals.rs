@@ -34,7 +34,7 @@ impl<'a> Alike<'a> {
     pub(crate) fn resources_of(&mut self, task: &'a Task) -> &Resources {
         let key = task.resources_key();
         self.last.take_if(|(last, _)| *last != key);
-        let read = || (key, resources(&task.resources()));
+        let read = || (key, task.given());
         &self.last.get_or_insert_with(read).1
     }
 }
