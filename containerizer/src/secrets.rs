@@ -87,8 +87,15 @@ impl Secrets {
         Ok(Cow::Owned(placed))
     }
 
-    /// Forgets those of a container that has ended.
-    pub fn remove(&self, id: &str) {
+    /// Forgets those of a container that has ended. Most have none, and no place is looked at for them.
+    pub fn remove(&self, spec: &ContainerSpec) {
+        let mut volumes = spec.container.iter().flat_map(|it| &it.volumes);
+        if volumes.any(|it| secret_of(it).is_some()) {
+            self.forget(&spec.container_id);
+        }
+    }
+
+    fn forget(&self, id: &str) {
         let _alone = self.alone();
         for place in PLACES {
             let top = Path::new(place).join(&self.name);
@@ -111,7 +118,7 @@ impl Secrets {
         for entry in folders.flatten().flatten().flatten() {
             let id = entry.file_name().to_string_lossy().into_owned();
             if !is_running(&id) {
-                self.remove(&id);
+                self.forget(&id);
             }
         }
     }

@@ -20,6 +20,9 @@ unsafe extern "C" {
     static mut environ: *const *const c_char;
 }
 
+/// A number names a descriptor of this process there.
+const DESCRIPTORS: &CStr = c"/proc/self/fd";
+
 /// Where the three standard descriptors come from.
 pub struct Streams {
     pub stdin: RawFd,
@@ -97,13 +100,13 @@ impl Workplace<'_> {
         let (folder, identity) = open_folder(self.path)?;
         if identity != self.identity {
             let error = io::Error::other("another folder is mounted over it");
-            return Err((format!("enter {}", self.path.to_string_lossy()), error));
+            return Err(not_entered(self.path, error));
         }
         // SAFETY: an open descriptor.
         let entered = sys::check(unsafe { libc::fchdir(folder.as_raw_fd()) });
         entered
             .map(drop)
-            .map_err(|error| (format!("enter {}", self.path.to_string_lossy()), error))
+            .map_err(|error| not_entered(self.path, error))
     }
 }
 
@@ -111,7 +114,11 @@ fn open_folder(path: &CStr) -> Result<(OwnedFd, Identity), (String, io::Error)> 
     let opened = sys::openat(libc::AT_FDCWD, path, libc::O_PATH | libc::O_DIRECTORY, 0);
     let known = opened.and_then(|it| Ok((identity(&it)?, it)));
     let known = known.map(|(identity, it)| (it, identity));
-    known.map_err(|error| (format!("enter {}", path.to_string_lossy()), error))
+    known.map_err(|error| not_entered(path, error))
+}
+
+fn not_entered(path: &CStr, error: io::Error) -> (String, io::Error) {
+    (format!("enter {}", path.to_string_lossy()), error)
 }
 
 fn prepare(
@@ -129,7 +136,9 @@ fn prepare(
         // may cover `/proc`.
         let _ = std::fs::write("/proc/self/oom_score_adj", score.to_bytes());
     }
-    let workplace = spec.cwd.map(Workplace::find).transpose()?;
+    // Only a volume can lead its path elsewhere.
+    let at_risk = spec.cwd.filter(|_| !spec.binds.is_empty());
+    let workplace = at_risk.map(Workplace::find).transpose()?;
     if spec.mount_namespace {
         mounts(spec)?;
     }
@@ -146,8 +155,10 @@ fn prepare(
         sys::check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })
             .map_err(at("take the terminal"))?;
     }
-    if let Some(workplace) = workplace {
-        workplace.enter()?;
+    match (workplace, spec.cwd) {
+        (Some(workplace), _) => workplace.enter()?,
+        (None, Some(path)) => sys::enter(path).map_err(|error| not_entered(path, error))?,
+        (None, None) => {}
     }
     // Behind all that opens files, of which the task may have few.
     for limit in &spec.rlimits {
@@ -303,7 +314,7 @@ fn mounts(spec: &Spec<'_>) -> Result<(), (String, io::Error)> {
     }
     if !spec.binds.is_empty() {
         // One of them may cover `/proc`, and the others must not be led elsewhere by what the task has put there.
-        enter_descriptors().map_err(|error| ("enter /proc/self/fd".to_owned(), error))?;
+        sys::enter(DESCRIPTORS).map_err(|error| not_entered(DESCRIPTORS, error))?;
     }
     for bind in &spec.binds {
         mount_bind(bind, spec).map_err(|error| {
@@ -355,13 +366,7 @@ fn find_source(path: &CStr, spec: &Spec<'_>) -> io::Result<OwnedFd> {
     }
 }
 
-/// Makes the folder of this process' descriptors the working directory: a number names one there.
-fn enter_descriptors() -> io::Result<()> {
-    // SAFETY: the path ends in NUL.
-    sys::check(unsafe { libc::chdir(c"/proc/self/fd".as_ptr()) }).map(drop)
-}
-
-/// Mounts a volume, from the working directory that [`enter_descriptors`] makes.
+/// Mounts a volume. The working directory is [`DESCRIPTORS`].
 fn mount_bind(it: &Bind<'_>, spec: &Spec<'_>) -> io::Result<()> {
     // By descriptor: a task of the same user may swap what the names stand for.
     let name = |fd: &OwnedFd| CString::new(fd.as_raw_fd().to_string());

@@ -46,6 +46,18 @@ fn give_away(folder: RawFd, file: &OwnedFd) {
     }
 }
 
+/// Opens a file that somebody else has made, if it is an ordinary one with no other name: with its size.
+fn open_old(folder: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
+    // Without O_NONBLOCK a FIFO in the place of the file would stop us here for ever.
+    let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let file = sys::openat(folder, name, flags, 0)?;
+    let stat = sys::status(&file)?;
+    if stat.st_mode & libc::S_IFMT != libc::S_IFREG || stat.st_nlink > 1 {
+        return Err(io::Error::from_raw_os_error(libc::EEXIST));
+    }
+    Ok((file, stat.st_size as u64))
+}
+
 /// One of `stdout` and `stderr`.
 pub struct Log {
     folder: RawFd,
@@ -65,24 +77,16 @@ pub struct Log {
 impl Log {
     /// Opens the file for appending, as Mesos' default logger does.
     pub fn open(folder: RawFd, name: &'static CStr, limit: u64, rotated: u32) -> io::Result<Log> {
-        let file = match sys::openat(folder, name, NEW, 0o644) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                // Without O_NONBLOCK a FIFO in the place of the file would stop us here for ever.
-                let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_NOFOLLOW | libc::O_NONBLOCK;
-                sys::openat(folder, name, flags, 0)?
-            }
-            new => new.inspect(|it| give_away(folder, it))?,
+        let (file, size) = match sys::openat(folder, name, NEW, 0o644) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_old(folder, name)?,
+            new => (new.inspect(|it| give_away(folder, it))?, 0),
         };
-        let stat = sys::status(&file)?;
-        if stat.st_mode & libc::S_IFMT != libc::S_IFREG || stat.st_nlink > 1 {
-            return Err(io::Error::from_raw_os_error(libc::EEXIST));
-        }
         Ok(Log {
             folder,
             name,
             file: Some(file),
             begin: 0,
-            size: stat.st_size as u64,
+            size,
             limit,
             rotated,
             lost: 0,

@@ -315,7 +315,9 @@ impl Supervisor<'_> {
                 (false, deadline) => deadline,
             };
             sys::poll(&mut descriptors, timeout);
-            held = self.copy(1, false);
+            // To ask the disk for room costs more than a read: not for a pipe that has nothing.
+            let due = [0, 1].map(|it| held[it] || descriptors[it + 1].revents != 0);
+            held = self.copy(due.map(usize::from), false);
             while let Some((signal, sender)) = sys::next_signal(self.signals.as_raw_fd()) {
                 match signal {
                     libc::SIGCHLD => {}
@@ -387,17 +389,17 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Copies what the pipes hold, at most so many chunks of each before looking elsewhere.
+    /// Copies what the pipes hold, at most so many chunks of either before looking elsewhere.
     /// Says which of them have to wait for a reader; the `last` copy waits for nobody, and
     /// makes the file longer by what a pipe holds instead.
-    fn copy(&mut self, rounds: usize, last: bool) -> [bool; 2] {
+    fn copy(&mut self, rounds: [usize; 2], last: bool) -> [bool; 2] {
         let mut held = [false; 2];
         let mut chunk = [std::mem::MaybeUninit::<u8>::uninit(); CHUNK];
         // SAFETY: u8 has no invalid values and only what read() filled is looked at; leaving
         // the rest untouched keeps those pages of the stack out of memory.
         let chunk = unsafe { &mut *(&raw mut chunk as *mut [u8; CHUNK]) };
         for (stream, (pipe, held)) in self.pipes.iter_mut().zip(&mut held).enumerate() {
-            for _ in 0..rounds {
+            for _ in 0..rounds[stream] {
                 let Some(fd) = pipe.as_ref().map(AsRawFd::as_raw_fd) else {
                     break;
                 };
@@ -423,7 +425,7 @@ impl Supervisor<'_> {
         self.tree.kill_all(self.signals.as_raw_fd());
         // All writers are dead: what is in the pipes is all there will be. Unless the task has given its output to
         // another one, whose words are nobody's.
-        self.copy(LAST, true);
+        self.copy([LAST; 2], true);
         let text = format!(
             "version=1\nstatus={status}\nkilled={}\ncompletion={}\nfinished_ms={}\n",
             u8::from(self.killed),

@@ -71,6 +71,12 @@ pub fn openat(directory: RawFd, name: &CStr, flags: c_int, mode: u32) -> io::Res
     }
 }
 
+/// Makes a folder the working directory.
+pub fn enter(folder: &CStr) -> io::Result<()> {
+    // SAFETY: the path ends in NUL.
+    check(unsafe { libc::chdir(folder.as_ptr()) }).map(drop)
+}
+
 /// The innermost of some folders that a path leads through, as far as its letters say, and the rest of the path.
 pub fn innermost<'a>(path: &'a CStr, folders: &[&'a CStr]) -> Option<(&'a CStr, &'a [u8])> {
     let within = folders.iter().filter_map(|top| {

@@ -367,9 +367,17 @@ fn folders(folder: &Path) -> Vec<String> {
         .collect()
 }
 
+/// A file of a line or a few, which the kernel gives in one go: half the system calls of who asks for its size and
+/// its end. Empty if it cannot be read.
+fn read_short(file: &Path) -> String {
+    let mut bytes = [0; 512];
+    let length = fs::File::open(file).and_then(|mut it| io::Read::read(&mut it, &mut bytes));
+    String::from_utf8_lossy(&bytes[..length.unwrap_or(0)]).into_owned()
+}
+
 /// A number alone in a file; `max` and anything else is `None`.
 fn read_number(file: &Path) -> Option<u64> {
-    fs::read_to_string(file).ok()?.trim().parse().ok()
+    read_short(file).trim().parse().ok()
 }
 
 /// The value of a `key value` line.

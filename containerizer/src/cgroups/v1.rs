@@ -1,6 +1,6 @@
 //! Version 1: one hierarchy per controller, each mounted below the mount point.
 
-use super::{Limits, Usage, count_lines, field, read_number, write};
+use super::{Limits, Usage, count_lines, field, read_number, read_short, write};
 use std::{
     fs, io,
     os::{
@@ -138,10 +138,9 @@ impl Group {
             if let Some(bytes) = limits.memory {
                 let own = memory.join("memory.limit_in_bytes");
                 let both = memory.join("memory.memsw.limit_in_bytes");
-                let read = || fs::read_to_string(&both).ok();
-                let known = limits.limit_swap.then(read).flatten();
+                let known = limits.limit_swap.then(|| read_number(&both)).flatten();
                 // The kernel takes no limit of memory that is above that of both.
-                match known.and_then(|it| it.trim().parse::<u64>().ok()) {
+                match known {
                     Some(before) if before < bytes => {
                         write(both, bytes)?;
                         write(own, bytes)?;
@@ -171,7 +170,7 @@ impl Group {
             return true;
         };
         let left = read_number(&memory.join("memory.usage_in_bytes"));
-        let control = fs::read_to_string(memory.join("memory.oom_control")).unwrap_or_default();
+        let control = read_short(&memory.join("memory.oom_control"));
         let is_zero = |key| field(&control, key).is_none_or(|it| it == 0);
         left.is_some_and(|it| it <= LEFT) && is_zero("oom_kill") && is_zero("oom_kill_disable")
     }
@@ -183,7 +182,7 @@ impl Group {
             return true;
         };
         let is_set_back = fs::write(cpuacct.join("cpuacct.usage"), "0").is_ok();
-        let times = fs::read_to_string(cpuacct.join("cpuacct.stat")).unwrap_or_default();
+        let times = read_short(&cpuacct.join("cpuacct.stat"));
         is_set_back
             && ["user", "system"]
                 .iter()
@@ -200,7 +199,7 @@ impl Group {
 
     pub(super) fn oom_kills(&self) -> u64 {
         self.folder_of("memory")
-            .and_then(|it| fs::read_to_string(it.join("memory.oom_control")).ok())
+            .map(|it| read_short(&it.join("memory.oom_control")))
             .and_then(|it| field(&it, "oom_kill"))
             .unwrap_or(0)
     }

@@ -277,7 +277,7 @@ impl Inner {
             return;
         };
         termination.last_output = last_output(&handle.spec).await;
-        self.secrets.remove(&id);
+        self.secrets.remove(&handle.spec);
         *lock(&handle.phase) = Phase::Ended;
         let _ = handle.ended.send_replace(true);
         self.emit(ContainerEvent::Exited {
@@ -389,7 +389,7 @@ impl Inner {
     async fn release(&self, handle: &Handle) -> Result<(), Error> {
         let id = &handle.spec.container_id;
         self.readers.forget(id);
-        self.secrets.remove(id);
+        self.secrets.remove(&handle.spec);
         match (handle.spec.kind, &self.docker, &self.process) {
             (Kind::Docker, Some(engine), _) => {
                 engine
