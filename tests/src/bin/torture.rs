@@ -24,6 +24,9 @@ struct Arguments {
     /// Tasks that each framework keeps going
     #[arg(long, default_value_t = 20)]
     tasks: usize,
+    /// Tasks that one more framework keeps going, which end at once: 100 keep two cores busy
+    #[arg(long, default_value_t = 0, value_name = "TASKS")]
+    hurried: usize,
     /// Tasks of a hundred that run in Docker
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(0..=100))]
     docker: u64,
@@ -89,6 +92,7 @@ async fn main() -> Result<ExitCode> {
         agents: arguments.agents.into(),
         frameworks: arguments.frameworks,
         tasks: arguments.tasks,
+        hurried: arguments.hurried,
         docker: arguments.docker,
         foreign,
         registers: arguments.registers,

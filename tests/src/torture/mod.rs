@@ -35,6 +35,8 @@ pub struct Options {
     pub frameworks: usize,
     /// Tasks that each framework keeps going.
     pub tasks: usize,
+    /// Tasks that one more framework keeps going, which end at once; 0 for no such framework.
+    pub hurried: usize,
     /// So many tasks of a hundred run in Docker.
     pub docker: u64,
     /// Interpreters of frameworks that are not ours: what carries each, and what runs it.
@@ -82,13 +84,19 @@ pub async fn run(options: Options) -> Result<Report> {
     let history = Arc::new(history::History::new());
     let mut frameworks = Vec::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    for index in 0..options.frameworks {
+    for index in 0..options.frameworks + usize::from(options.hurried > 0) {
+        let hurries = index == options.frameworks;
+        let (tasks, docker) = match hurries {
+            true => (options.hurried, 0),
+            false => (options.tasks, options.docker),
+        };
         let settings = workload::Settings {
             index,
             masters: cluster.master_addresses(),
-            tasks: options.tasks,
+            tasks,
             lives: options.folder.join("lives"),
-            docker: options.docker,
+            docker,
+            hurries,
             seed: options.seed ^ (index as u64) << 32,
         };
         let framework = workload::run(settings, history.clone(), stopped.clone());

@@ -1,5 +1,6 @@
 //! Frameworks of a run: tasks that end well, end badly, or have to be killed, one after the
-//! other, with reconciliation of what is doubtful.
+//! other, with reconciliation of what is doubtful. One that is in a hurry has as many tasks run as
+//! the machine can, all of which end at once: masters and agents have other ways for those.
 
 use super::history::{Expect, History};
 use anyhow::Result;
@@ -26,6 +27,8 @@ pub struct Settings {
     pub lives: PathBuf,
     /// So many tasks of a hundred run in Docker.
     pub docker: u64,
+    /// Its tasks end at once, and it takes all room that there is for them.
+    pub hurries: bool,
     /// Draws kinds of tasks.
     pub seed: u64,
 }
@@ -142,17 +145,21 @@ impl Framework {
     /// Calls may be lost with a connection; what is in doubt is asked for later.
     async fn answer(&mut self, offer: &v1::Offer) {
         let room = |name, each: f64| (task::amount(&offer.resources, name) / each) as usize;
-        let room = room("cpus", CPUS).min(room("mem", MEM_MB)).min(4);
+        let (most, refuse) = match self.settings.hurries {
+            true => (usize::MAX, 0.0),
+            false => (4, 0.5),
+        };
+        let room = room("cpus", CPUS).min(room("mem", MEM_MB)).min(most);
         let wanted = self.settings.tasks.saturating_sub(self.alive.len());
         let count = if self.stopping { 0 } else { wanted.min(room) };
         if count == 0 {
-            let refuse = Some(Duration::from_millis(500));
+            let refuse = Some(Duration::from_secs_f64(f64::max(refuse, 0.02)));
             let _ = self.driver.decline(offer.id.clone(), refuse).await;
             return;
         }
         let tasks = (0..count).map(|_| self.make(offer)).collect();
         let filters = v1::Filters {
-            refuse_seconds: Some(0.5),
+            refuse_seconds: Some(refuse),
         };
         let _ = self.driver.launch(offer, tasks, Some(filters)).await;
     }
@@ -163,6 +170,8 @@ impl Framework {
         let life = life(&self.settings.lives, &id);
         let now = Instant::now();
         let (line, expect, kill_at) = match self.random.below(10) {
+            0 if self.settings.hurries => (format!("{life}; exit 3"), Expect::Exit(3), None),
+            _ if self.settings.hurries => (life, Expect::Exit(0), None),
             0..=3 => (format!("{life}; sleep 0.2"), Expect::Exit(0), None),
             4..=5 => (format!("{life}; sleep 4"), Expect::Exit(0), None),
             6..=7 => (format!("{life}; sleep 1; exit 3"), Expect::Exit(3), None),
