@@ -11,7 +11,7 @@ use crate::{
     cluster::Masters,
     cpu,
     harness::statistics::quantile_of_times,
-    noop_agent::{Agent, Connections, Counters, Ending, Kind},
+    noop_agent::{AGENTS_PER_CONNECTION, Agent, Connections, Counters, Ending, Kind},
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -38,6 +38,9 @@ pub(crate) struct Options {
     /// Running tasks on each agent
     #[arg(long, default_value_t = 10)]
     tasks_per_agent: usize,
+    /// Agents that share a connection to each master; real ones do not, but each takes a descriptor
+    #[arg(long, default_value_t = AGENTS_PER_CONNECTION as u8, value_parser = clap::value_parser!(u8).range(1..=100))]
+    agents_per_connection: u8,
     /// Deaths of a leader for each size
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -82,7 +85,8 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
         "tasks_per_agent": options.tasks_per_agent,
         "rounds": options.rounds,
         "end_of_leadership": if options.planned { "handed over" } else { "kill -9" },
-        "agents": "in this process, over real sockets, 100 links a connection",
+        "agents": "in this process, over real sockets",
+        "links_a_connection": options.agents_per_connection,
         "sizes": sizes,
     }))
 }
@@ -96,7 +100,8 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
     let elsewhere = Elsewhere::new()?;
     let connections = {
         let _on = elsewhere.handle().enter();
-        Arc::new(Connections::new(&addresses, agents)?)
+        let sharing = options.agents_per_connection.into();
+        Arc::new(Connections::shared(&addresses, agents, sharing)?)
     };
     let mut workload = JoinSet::new();
 

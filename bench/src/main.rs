@@ -14,6 +14,7 @@ mod docker;
 mod failover;
 mod floor;
 mod harness;
+mod isolated;
 mod large_state;
 mod launch;
 mod live;

@@ -54,8 +54,8 @@ pub(crate) struct Counters {
 /// Frames that may wait for the socket; a burst is one ACCEPT's tasks, two frames each.
 const FRAMES: usize = 4096;
 
-/// Agents on one connection to a master.
-const AGENTS_PER_CONNECTION: usize = 100;
+/// Agents on one connection to a master, unless a run says otherwise. A real one has its own.
+pub(crate) const AGENTS_PER_CONNECTION: usize = 100;
 
 /// Wait before a link that broke is opened again, doubled with each try and partly left to chance,
 /// as agents do: thousands that try all the time would be all that a machine does.
@@ -67,12 +67,23 @@ const LAST_BACKOFF: Duration = Duration::from_secs(5);
 pub(crate) struct Connections {
     /// By master, then by group of agents.
     channels: Vec<Vec<Channel>>,
+    /// Agents of a group.
+    sharing: usize,
 }
 
 impl Connections {
     /// Connections for so many agents, made when they are first used.
     pub(crate) fn new(masters: &[SocketAddr], agents: usize) -> Result<Connections> {
-        let groups = agents.div_ceil(AGENTS_PER_CONNECTION);
+        Connections::shared(masters, agents, AGENTS_PER_CONNECTION)
+    }
+
+    /// The same with one for every `sharing` agents.
+    pub(crate) fn shared(
+        masters: &[SocketAddr],
+        agents: usize,
+        sharing: usize,
+    ) -> Result<Connections> {
+        let groups = agents.div_ceil(sharing);
         let mut channels = Vec::new();
         for master in masters {
             let endpoint = Endpoint::from_shared(format!("http://{master}"))?
@@ -80,7 +91,7 @@ impl Connections {
                 .connect_timeout(Duration::from_secs(2));
             channels.push((0..groups).map(|_| endpoint.connect_lazy()).collect());
         }
-        Ok(Connections { channels })
+        Ok(Connections { channels, sharing })
     }
 }
 
@@ -216,7 +227,7 @@ impl Agent {
 
     /// Keeps a link to one master, for ever.
     pub(crate) async fn keep_link(self: Arc<Self>, connections: Arc<Connections>, master: usize) {
-        let group = self.index / AGENTS_PER_CONNECTION;
+        let group = self.index / connections.sharing;
         let mut client = AgentLinkClient::new(connections.channels[master][group].clone());
         let mut backoff = FIRST_BACKOFF;
         loop {
@@ -339,6 +350,8 @@ impl Agent {
                 answers
             }
             Some(Kind::AcknowledgeUpdate(it)) => self.acknowledged(it),
+            // It has subscribed again, and what was told while it was away has not reached it.
+            Some(Kind::UpdateFramework(it)) => self.lock().unacknowledged(Some(&it.framework_id)),
             _ => Vec::new(),
         }
     }
@@ -422,10 +435,7 @@ impl Agent {
         }
         self.counters.attached.fetch_add(1, Ordering::Relaxed);
         // What was not acknowledged is told to the new leader.
-        let tasks = state.tasks.values();
-        tasks
-            .filter_map(|it| Some(update(&it.run.framework_id, it.update.as_ref()?)))
-            .collect()
+        state.unacknowledged(None)
     }
 
     fn acknowledged(&self, it: AcknowledgeUpdate) -> Vec<agent_message::Kind> {
@@ -456,6 +466,15 @@ impl Agent {
 }
 
 impl State {
+    /// Updates that wait for their acknowledgements: of one framework, or of all.
+    fn unacknowledged(&self, of: Option<&str>) -> Vec<agent_message::Kind> {
+        let tasks = self.tasks.values();
+        tasks
+            .filter(|it| of.is_none_or(|of| it.run.framework_id == of))
+            .filter_map(|it| Some(update(&it.run.framework_id, it.update.as_ref()?)))
+            .collect()
+    }
+
     /// Ends a task that nothing is unacknowledged of.
     fn finish(&mut self, key: &Key) -> Option<agent_message::Kind> {
         let run = self.tasks.get(key)?.run.clone();
@@ -503,4 +522,39 @@ fn update(framework_id: &str, status: &v1::TaskStatus) -> agent_message::Kind {
         status_payload: status.encode_to_vec().into(),
         latest_state: status.state,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use master_message::Kind as From;
+    use tepui_proto::tepui::{agent::v1::UpdateFramework, log::v1::Command};
+
+    /// A new leader may have the agent back before the framework: without this a run would wait for ever.
+    #[test]
+    fn a_framework_that_is_back_hears_what_it_has_not_acknowledged() {
+        let agent = Agent::new(0, Kind::ending(Ending::Never), Arc::default());
+        let hear = |kind| {
+            let (fence, kind) = (None, Some(kind));
+            agent.answer(MasterMessage { fence, kind })
+        };
+        let mut told = hear(From::Command(Command {
+            sequence: 1,
+            kind: Some(command::Kind::RunTask(RunTask {
+                framework_id: "f".into(),
+                task_id: "t".into(),
+                ..Default::default()
+            })),
+        }));
+        let back = |id: &str| {
+            hear(From::UpdateFramework(UpdateFramework {
+                framework_id: id.into(),
+                ..Default::default()
+            }))
+        };
+        told.retain(|it| matches!(it, agent_message::Kind::TaskUpdate(_)));
+        assert_eq!(told.len(), 1);
+        assert_eq!(back("another"), []);
+        assert_eq!(back("f"), told);
+    }
 }

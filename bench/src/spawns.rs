@@ -1,5 +1,6 @@
 //! Programs and containers that nobody but this process starts: what a machine can do of what agents do.
 
+use crate::isolated::Sandboxes;
 use anyhow::{Context, Result, bail};
 use bollard::{
     Docker,
@@ -40,26 +41,41 @@ impl Kind {
 /// Starts so many, of which at most `alive` run at a time, and waits for their ends.
 pub(crate) async fn run(kind: &Kind, count: u64, alive: u64) -> Result<Duration> {
     match kind {
-        Kind::True => {
-            // More at a time would only wait for a processor.
-            let processors = std::thread::available_parallelism()?.get() as u64;
-            processes(kind.command(), count, alive.min(processors))
-        }
+        // More at a time would only wait for a processor.
+        Kind::True => processes(kind.command(), count, alive.min(processors()?)),
         Kind::Sleep => processes(kind.command(), count, alive),
         Kind::Docker(image) => containers(image, count, alive).await,
     }
 }
 
 fn processes(command: &str, count: u64, at_once: u64) -> Result<Duration> {
+    repeat(count, at_once, || {
+        let mut shell = Command::new("/bin/sh");
+        let status = shell.args(["-c", command]).stdin(Stdio::null()).status()?;
+        if !status.success() {
+            bail!("{command:?} ended with {status}");
+        }
+        Ok(())
+    })
+}
+
+/// So many of `true` that are [kept apart](crate::isolated).
+pub(crate) fn isolated(sandboxes: &Sandboxes, count: u64, alive: u64) -> Result<Duration> {
+    // One of them often waits for the kernel to give up a namespace.
+    repeat(count, alive.min(2 * processors()?), || sandboxes.run())
+}
+
+fn processors() -> Result<u64> {
+    Ok(std::thread::available_parallelism()?.get() as u64)
+}
+
+/// Does something so often, on so many threads.
+fn repeat(count: u64, at_once: u64, once: impl Fn() -> Result<()> + Sync) -> Result<Duration> {
     let next = AtomicU64::new(0);
     let since = Instant::now();
     let one_by_one = || -> Result<()> {
         while next.fetch_add(1, Ordering::Relaxed) < count {
-            let mut shell = Command::new("/bin/sh");
-            let status = shell.args(["-c", command]).stdin(Stdio::null()).status()?;
-            if !status.success() {
-                bail!("{command:?} ended with {status}");
-            }
+            once()?;
         }
         Ok(())
     };

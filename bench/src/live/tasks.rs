@@ -15,6 +15,7 @@ use crate::{
         stop,
         workload::{ANY, By, Goal, NO_BOUND, Workload},
     },
+    isolated::Sandboxes,
     spawns::{self, Kind},
     system_calls::Tracer,
 };
@@ -28,6 +29,7 @@ use tepui_scheduler_api::{task, v1};
 
 const RATE: &str = "tasks";
 const BARE: &str = "the same without a cluster";
+const ISOLATED: &str = "the same in sandboxes and namespaces";
 const RUNNING: &str = "ACCEPT to RUNNING, one at a time";
 const MASTER: &str = "master's CPU a task";
 const AGENTS: &str = "agents' CPU a task";
@@ -125,6 +127,10 @@ async fn run(measure: &mut Measure) -> Result<()> {
         measure.sample(BARE, Unit::PerSecond, tasks as f64 / took.as_secs_f64());
     }
     measure.is_denominator(BARE);
+    let sandboxes = Sandboxes::new()?;
+    if kind == Kind::True {
+        time_isolated(measure, &sandboxes, tasks, alive)?;
+    }
     let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     measure.time(cluster::ROUND_TRIP, floor::round_trip(2000)?);
     measure.is_denominator(cluster::ROUND_TRIP);
@@ -176,6 +182,24 @@ async fn run(measure: &mut Measure) -> Result<()> {
     } else {
         measure.note("system calls were not counted: there is no `perf` that may".to_owned());
     }
+    Ok(())
+}
+
+fn time_isolated(
+    measure: &mut Measure,
+    sandboxes: &Sandboxes,
+    tasks: u64,
+    alive: u64,
+) -> Result<()> {
+    if let Err(error) = sandboxes.run() {
+        measure.note(format!("nothing was spawned in namespaces: {error}"));
+        return Ok(());
+    }
+    for _ in 0..measure.repeats {
+        let took = spawns::isolated(sandboxes, tasks, alive)?;
+        measure.sample(ISOLATED, Unit::PerSecond, tasks as f64 / took.as_secs_f64());
+    }
+    measure.is_denominator(ISOLATED);
     Ok(())
 }
 
