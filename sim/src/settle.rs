@@ -248,7 +248,7 @@ impl World {
                 ));
             }
             let theirs = Resources::from_wire(&agent.total()).unwrap_or_default();
-            let ours = Resources::from_wire(&row.total).unwrap_or_default();
+            let ours = Resources::from_wire(&row.total()).unwrap_or_default();
             if !ours.is_equivalent(&theirs) {
                 return Some(format!(
                     "agent {} has {theirs} on its disk, and the log says {ours}",
@@ -256,7 +256,7 @@ impl World {
                 ));
             }
             let volumes: BTreeSet<String> = row
-                .total
+                .total()
                 .iter()
                 .filter_map(|it| Some(it.disk.as_ref()?.persistence.as_ref()?.id.clone()))
                 .collect();

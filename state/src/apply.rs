@@ -19,6 +19,7 @@ use tepui_model::{
 };
 
 use crate::{
+    agent::Agent,
     command::Command,
     encoded::{self, EncodedEntry, Launch, Named, Routine, Update},
     state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION},
@@ -226,11 +227,11 @@ impl ClusterState {
             Kind::MarkGone(it) => self.mark_gone(it),
             Kind::RemoveAgent(it) => self.remove_agent(it),
             Kind::SetAgentResources(it) => self.edit_agent(&it.agent_id, |row| {
-                row.total.clone_from(&it.total);
+                row.set_total(&it.total);
             }),
             Kind::SetAgentActivation(it) => self.edit_agent(&it.agent_id, |row| {
                 row.deactivated = it.deactivated;
-                row.drain.clone_from(&it.drain);
+                row.drain = it.drain;
             }),
             Kind::AddCommand(it) => self.add_decoded_command(&it.agent_id, it.command.as_ref())?,
             Kind::PutFramework(it) => self.admit_framework(it),
@@ -318,7 +319,7 @@ impl ClusterState {
     fn admit_agent(&mut self, it: &log::PutAgent) {
         let Some(row) = &it.agent else { return };
         let id = agent(&row.agent_id);
-        let mut row = row.clone();
+        let mut row = Agent::from(row);
         // Sequence numbers are never used twice, whatever the operation says.
         let last = self.agent(&id).map_or(0, |it| it.last_command);
         row.last_command = row.last_command.max(last);

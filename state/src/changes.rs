@@ -11,7 +11,7 @@ use tepui_model::{
     log,
 };
 
-use crate::{ledger::Slot, state::ClusterState, table::Table, task::Task};
+use crate::{agent::Agent, ledger::Slot, state::ClusterState, table::Table, task::Task};
 
 /// A row that came, went or changed. One that was put anew with the same content counts as well.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl ClusterState {
     pub fn changed_agents<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = Change<'a, AgentId, log::Agent>> {
+    ) -> impl Iterator<Item = Change<'a, AgentId, Agent>> {
         changes(&before.agents, &self.agents)
     }
 

@@ -6,7 +6,7 @@
 
 use prost::{
     Message,
-    encoding::{WireType, encode_key, encode_varint},
+    encoding::{self, WireType, encode_key, encode_varint, encoded_len_varint, key_len},
 };
 use tepui_model::{
     log,
@@ -264,4 +264,67 @@ pub(crate) fn repeated(bytes: &[u8], number: u32) -> impl Iterator<Item = &[u8]>
 pub(crate) fn begin(number: u32, length: usize, to: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, to);
     encode_varint(length as u64, to);
+}
+
+/// Bytes of a field that is written with its length.
+pub(crate) fn delimited_len(number: u32, length: usize) -> usize {
+    key_len(number) + encoded_len_varint(length as u64) + length
+}
+
+/// Takes the fields of a row: to keep them, or to count their bytes.
+pub(crate) trait Sink {
+    /// Fields that are encoded already.
+    fn fields(&mut self, bytes: &[u8]);
+    /// Left out when it is empty.
+    fn bytes(&mut self, number: u32, value: &[u8]);
+    fn varint(&mut self, number: u32, value: u64);
+    fn double(&mut self, number: u32, value: f64);
+
+    /// Left out when it is zero.
+    fn number(&mut self, number: u32, value: u64) {
+        if value != 0 {
+            self.varint(number, value);
+        }
+    }
+}
+
+impl Sink for Vec<u8> {
+    fn fields(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn bytes(&mut self, number: u32, value: &[u8]) {
+        if !value.is_empty() {
+            begin(number, value.len(), self);
+            self.extend_from_slice(value);
+        }
+    }
+
+    fn varint(&mut self, number: u32, value: u64) {
+        encoding::uint64::encode(number, &value, self);
+    }
+
+    fn double(&mut self, number: u32, value: f64) {
+        encoding::double::encode(number, &value, self);
+    }
+}
+
+impl Sink for usize {
+    fn fields(&mut self, bytes: &[u8]) {
+        *self += bytes.len();
+    }
+
+    fn bytes(&mut self, number: u32, value: &[u8]) {
+        if !value.is_empty() {
+            *self += delimited_len(number, value.len());
+        }
+    }
+
+    fn varint(&mut self, number: u32, value: u64) {
+        *self += encoding::uint64::encoded_len(number, &value);
+    }
+
+    fn double(&mut self, number: u32, value: f64) {
+        *self += encoding::double::encoded_len(number, &value);
+    }
 }

@@ -23,6 +23,7 @@
 
 pub use tepui_model as model;
 
+mod agent;
 mod apply;
 mod changes;
 mod check;
@@ -37,6 +38,7 @@ mod table;
 mod task;
 mod variables;
 
+pub use agent::Agent;
 pub use apply::{ApplyError, decode_entry, is_terminal};
 pub use changes::Change;
 pub use command::Command;

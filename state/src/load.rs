@@ -7,6 +7,7 @@ use prost::Message;
 use tepui_model::{log, records::Malformed, wire::quota::QuotaConfig};
 
 use crate::{
+    agent::Agent,
     command::Command,
     key::{KeyError, RowKey},
     ledger::SharedRow,
@@ -158,7 +159,7 @@ impl ClusterState {
                 let row: Arc<log::Agent> = decode(&key, bytes)?;
                 let id = row.agent_id.as_str().into();
                 let found = RowKey::Agent(row.agent_id.as_str().into());
-                self.put_agent(id, row);
+                self.put_agent(id, Arc::new(Agent::from(&*row)));
                 found
             }
             RowKey::Command(agent, _) => {

@@ -11,6 +11,7 @@ use tepui_model::{
 };
 
 use crate::{
+    agent::Agent,
     command::Command,
     key::RowKey,
     ledger::{Ledger, Slot},
@@ -101,12 +102,12 @@ impl ClusterState {
     // ------------------------------------------------------------ agents
 
     /// Says whether the agent is new.
-    pub(crate) fn put_agent(&mut self, id: AgentId, row: Arc<log::Agent>) -> bool {
+    pub(crate) fn put_agent(&mut self, id: AgentId, row: Arc<Agent>) -> bool {
         let (ledger, table) = (&mut self.ledger, &mut self.agents);
         put(ledger, table, id, row, RowKey::Agent).is_none()
     }
 
-    pub(crate) fn edit_agent(&mut self, id: &str, change: impl FnOnce(&mut log::Agent)) {
+    pub(crate) fn edit_agent(&mut self, id: &str, change: impl FnOnce(&mut Agent)) {
         if let Some(slot) = self.agents.get_mut(id) {
             let name = || RowKey::Agent(id.into());
             self.ledger.edit(slot, name, change);

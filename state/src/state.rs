@@ -10,6 +10,7 @@ use tepui_model::{
 };
 
 use crate::{
+    agent::Agent,
     command::Command,
     key::RowKey,
     ledger::{AnyRow, AnySlot, Ledger, Slot, row_hash},
@@ -43,7 +44,7 @@ pub const MAX_UNREACHABLE_TASKS: usize = 1000;
 #[derive(Clone, Debug)]
 pub struct ClusterState {
     pub(crate) cluster: Slot<log::Cluster>,
-    pub(crate) agents: Table<AgentId, Slot<log::Agent>>,
+    pub(crate) agents: Table<AgentId, Slot<Agent>>,
     pub(crate) commands: Table<AgentId, Table<u64, Slot<Command>>>,
     // Live and completed.
     pub(crate) frameworks: Table<FrameworkId, Slot<log::Framework>>,
@@ -154,12 +155,12 @@ impl ClusterState {
     // ------------------------------------------------------------ agents
 
     /// An agent in any state.
-    pub fn agent(&self, agent: &AgentId) -> Option<&Arc<log::Agent>> {
+    pub fn agent(&self, agent: &AgentId) -> Option<&Arc<Agent>> {
         self.agents.get(agent).map(|it| &it.row)
     }
 
     /// Every agent in any state, by id.
-    pub fn agents(&self) -> impl ExactSizeIterator<Item = (&AgentId, &Arc<log::Agent>)> {
+    pub fn agents(&self) -> impl ExactSizeIterator<Item = (&AgentId, &Arc<Agent>)> {
         self.agents.iter().map(|(id, slot)| (id, &slot.row))
     }
 

@@ -9,10 +9,7 @@
 
 use std::{fmt, sync::Arc};
 
-use prost::{
-    Message,
-    encoding::{self, encoded_len_varint, key_len},
-};
+use prost::Message;
 use tepui_model::{
     id::{AgentId, FrameworkId, TaskId},
     log,
@@ -22,7 +19,7 @@ use tepui_model::{
 };
 
 use crate::{
-    encoded::{begin, fields, repeated},
+    encoded::{Sink, begin, delimited_len, fields, repeated},
     ledger::AnyRow,
 };
 
@@ -343,66 +340,4 @@ impl<'a> Status<'a> {
 fn text(bytes: &[u8], number: u32) -> &str {
     let found = repeated(bytes, number).next().unwrap_or_default();
     str::from_utf8(found).unwrap_or_default()
-}
-
-fn delimited_len(number: u32, length: usize) -> usize {
-    key_len(number) + encoded_len_varint(length as u64) + length
-}
-
-/// Takes the fields of a row: to keep them, or to count their bytes.
-trait Sink {
-    /// Fields that are encoded already.
-    fn fields(&mut self, bytes: &[u8]);
-    /// Left out when it is empty.
-    fn bytes(&mut self, number: u32, value: &[u8]);
-    fn varint(&mut self, number: u32, value: u64);
-    fn double(&mut self, number: u32, value: f64);
-
-    /// Left out when it is zero.
-    fn number(&mut self, number: u32, value: u64) {
-        if value != 0 {
-            self.varint(number, value);
-        }
-    }
-}
-
-impl Sink for Vec<u8> {
-    fn fields(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
-
-    fn bytes(&mut self, number: u32, value: &[u8]) {
-        if !value.is_empty() {
-            begin(number, value.len(), self);
-            self.extend_from_slice(value);
-        }
-    }
-
-    fn varint(&mut self, number: u32, value: u64) {
-        encoding::uint64::encode(number, &value, self);
-    }
-
-    fn double(&mut self, number: u32, value: f64) {
-        encoding::double::encode(number, &value, self);
-    }
-}
-
-impl Sink for usize {
-    fn fields(&mut self, bytes: &[u8]) {
-        *self += bytes.len();
-    }
-
-    fn bytes(&mut self, number: u32, value: &[u8]) {
-        if !value.is_empty() {
-            *self += delimited_len(number, value.len());
-        }
-    }
-
-    fn varint(&mut self, number: u32, value: u64) {
-        *self += encoding::uint64::encoded_len(number, &value);
-    }
-
-    fn double(&mut self, number: u32, value: f64) {
-        *self += encoding::double::encoded_len(number, &value);
-    }
 }

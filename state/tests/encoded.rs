@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
 use prost::Message;
 use tepui_state::{
-    ApplyError, ClusterState, EncodedEntry, RowKey, Task,
+    Agent, ApplyError, ClusterState, EncodedEntry, RowKey, Task,
     model::{
         log::{self, operation::Kind},
         probes::ProbeStatus,
@@ -64,6 +64,26 @@ prop_compose! {
             framework_id, task_id, agent_id, executor_id, container_id, task_info_payload, role, state, statuses,
             forwarded_state, forwarded_uuid, unreachable, kill_intended, wall_launched, completed, name, ring_sequence,
             resources: resources.collect(),
+        }
+    }
+}
+
+prop_compose! {
+    // So does this.
+    fn agent()(
+        [agent_id, address, version, boot_id, resource_version_uuid, principal] in [(); 6].map(|()| text()),
+        (state, info_payload, wall_registered) in (number(), bytes(), time()),
+        [wall_reregistered, wall_unreachable, wall_gone] in [(); 3].map(|()| option::of(time())),
+        disconnected_at_ns in option::of(prop_oneof![Just(0), any::<u64>()]),
+        last_command in prop_oneof![Just(0), any::<u64>()],
+        (deactivated, drain) in (any::<bool>(), option::of(number())),
+        (capabilities, total) in (vec(text(), 0..3), vec(text(), 0..3)),
+    ) -> log::Agent {
+        log::Agent {
+            agent_id, state, info_payload, address, version, capabilities, boot_id, wall_registered, wall_reregistered,
+            disconnected_at_ns, wall_unreachable, wall_gone, deactivated, last_command, resource_version_uuid, principal,
+            total: total.into_iter().map(|name| wire::Resource { name, ..Default::default() }).collect(),
+            drain: drain.map(|state| log::DrainInfo { state, ..Default::default() }),
         }
     }
 }
@@ -139,6 +159,17 @@ proptest! {
         let stored = (Bytes::from(key.to_bytes()), Bytes::from(task.encode_to_vec()));
         let state = ClusterState::load([stored.clone()]).expect("a row");
         prop_assert_eq!(state.rows().last(), Some(stored));
+    }
+
+    #[test]
+    fn an_agent_has_the_bytes_that_prost_makes(agent in agent()) {
+        let key = RowKey::Agent(agent.agent_id.as_str().into());
+        let stored = (Bytes::from(key.to_bytes()), Bytes::from(agent.encode_to_vec()));
+        let state = ClusterState::load([stored.clone()]).expect("a row");
+        prop_assert_eq!(state.rows().last(), Some(stored));
+        let row = Agent::from(&agent);
+        prop_assert_eq!((&row.total(), row.state()), (&agent.total, agent.state()));
+        prop_assert_eq!(row.decode(), agent);
     }
 
     #[test]

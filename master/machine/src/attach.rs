@@ -19,6 +19,7 @@ use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::{link, log};
+use tepui_state::Agent;
 
 use crate::agents::{Address, Link};
 use crate::counters::Counter;
@@ -223,11 +224,7 @@ impl Machine {
         }
     }
 
-    fn check_same_machine(
-        &self,
-        row: &log::Agent,
-        registration: &Registration,
-    ) -> Result<(), Refusal> {
+    fn check_same_machine(&self, row: &Agent, registration: &Registration) -> Result<(), Refusal> {
         let known = Address::parse(&row.address);
         let hostname = Host::from_payload(&row.info_payload).hostname;
         if known.is_some_and(|known| known.ip != registration.address.ip)
@@ -278,7 +275,7 @@ impl Machine {
         total: &Resources,
     ) -> log::Agent {
         let mut row = match self.state.agent(agent_id) {
-            Some(row) => log::Agent::clone(row),
+            Some(row) => row.decode(),
             None => log::Agent::default(),
         };
         let register = &registration.register;
@@ -336,7 +333,7 @@ impl Machine {
         let total = self
             .state
             .agent(agent_id)
-            .map(|row| row.total.clone())
+            .map(|row| row.total())
             .unwrap_or_default();
         self.send_agent(
             agent_id,
@@ -364,9 +361,8 @@ impl Machine {
 
 /// The totals after a re-registration: the log's, moved by what the operator changed in
 /// the agent's configuration. What is reserved or a volume cannot be configured away.
-fn total_after(row: &log::Agent, registration: &Registration) -> Result<Resources, Refusal> {
-    let mut total = Resources::from_wire(&row.total)
-        .map_err(|error| Refusal::retry(format!("totals of the agent's row: {error}")))?;
+fn total_after(row: &Agent, registration: &Registration) -> Result<Resources, Refusal> {
+    let mut total = row.resources();
     let before = AgentInfo::from_payload(row.info_payload.clone()).resources;
     let after = &registration.info.resources;
     if before.is_equivalent(after) {
@@ -384,12 +380,12 @@ fn total_after(row: &log::Agent, registration: &Registration) -> Result<Resource
 }
 
 /// Something of the row is to be replaced.
-fn differs(row: &log::Agent, registration: &Registration, total: &Resources) -> bool {
+fn differs(row: &Agent, registration: &Registration, total: &Resources) -> bool {
     let register = &registration.register;
     row.info_payload != register.info_payload
         || row.address != register.address
         || row.version != register.version
-        || row.capabilities != register.capabilities
+        || *row.capabilities != *register.capabilities
         || row.boot_id != register.boot_id
         || row.resource_version_uuid != register.resource_version_uuid
         || row.state() != log::AgentState::Admitted
@@ -397,5 +393,5 @@ fn differs(row: &log::Agent, registration: &Registration, total: &Resources) -> 
             .principal
             .as_ref()
             .is_some_and(|it| it.as_str() != row.principal)
-        || !Resources::from_wire(&row.total).is_ok_and(|known| known.is_equivalent(total))
+        || !row.resources().is_equivalent(total)
 }

@@ -57,7 +57,7 @@ impl Machine {
         let (Some(link), Some(row)) = (self.agents.get(agent_id), row) else {
             panic!("{agent_id}: only one of link and row is there");
         };
-        let total = Resources::from_wire(&row.total).expect("a row's total is valid");
+        let total = Resources::from_wire(&row.total()).expect("a row's total is valid");
         assert!(
             total.is_equivalent(&link.total),
             "{agent_id}: totals differ"

@@ -357,9 +357,7 @@ impl Machine {
             if row.state() != log::AgentState::Admitted {
                 continue;
             }
-            let total = totals.read(&row.total, |it| {
-                Arc::new(Resources::from_wire(it).unwrap_or_default())
-            });
+            let total = totals.read(row.total_key(), |_| Arc::new(row.resources()));
             let link = Link {
                 connection: None,
                 seen: false,

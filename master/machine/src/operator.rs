@@ -5,6 +5,7 @@ use tepui_model::id::AgentId;
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
+use tepui_state::Agent;
 
 use crate::input::{OperatorInput, OperatorRequest};
 use crate::machine::Machine;
@@ -158,9 +159,9 @@ impl Machine {
         }
     }
 
-    fn admitted(&self, agent_id: &AgentId) -> Result<log::Agent, Refused> {
+    fn admitted(&self, agent_id: &AgentId) -> Result<Agent, Refused> {
         match self.state.agent(agent_id) {
-            Some(row) if row.state() == log::AgentState::Admitted => Ok(log::Agent::clone(row)),
+            Some(row) if row.state() == log::AgentState::Admitted => Ok(Agent::clone(row)),
             _ => Err(unknown_agent(agent_id)),
         }
     }

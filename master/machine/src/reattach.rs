@@ -11,6 +11,7 @@ use tepui_model::link;
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
+use tepui_state::Agent;
 
 use crate::counters::Counter;
 use crate::input::ConnectionId;
@@ -106,7 +107,7 @@ impl Machine {
 
     /// The digest that an agent has which is as the log says and has done the commands up to
     /// `done`; nothing when its tasks need more than a comparison.
-    fn digest_of(&self, agent_id: &AgentId, row: &log::Agent, done: u64) -> Option<u64> {
+    fn digest_of(&self, agent_id: &AgentId, row: &Agent, done: u64) -> Option<u64> {
         let cluster = self.state.cluster();
         let mut digest = Digest::new(Head {
             cluster_id: &cluster.cluster_id,
@@ -116,7 +117,7 @@ impl Machine {
             version: &row.version,
             capabilities: &row.capabilities,
             boot_id: &row.boot_id,
-            total: &row.total,
+            total: &row.total(),
         });
         let coming = self.unconfirmed_launches(agent_id, done);
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {

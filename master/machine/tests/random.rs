@@ -225,7 +225,7 @@ impl History {
             if !admitted || row.deactivated || row.drain.is_some() {
                 continue;
             }
-            let mut free = Resources::from_wire(&row.total)
+            let mut free = Resources::from_wire(&row.total())
                 .expect("valid")
                 .unreserved();
             for (_, _, task) in self.world.replica.tasks_of_agent(agent_id) {

@@ -19,7 +19,7 @@ use tepui_master_machine::model::{
     id::{AgentId, FrameworkId, TaskId},
     log,
 };
-use tepui_state::{Change, ClusterState, Task};
+use tepui_state::{Agent, Change, ClusterState, Task};
 
 /// An agent, or one that is gone and that tasks still name.
 #[derive(Debug, Clone, Default)]
@@ -107,7 +107,7 @@ impl Kept {
         }
     }
 
-    fn put_agent(&mut self, change: &Change<'_, AgentId, log::Agent>) {
+    fn put_agent(&mut self, change: &Change<'_, AgentId, Agent>) {
         // Named by its row, too.
         let number = match (change.before, change.after) {
             (None, _) => Some(self.agents.acquire(change.key.as_str())),

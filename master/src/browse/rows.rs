@@ -15,7 +15,7 @@ use tepui_master_machine::model::{
     text::{MAX_NAME, cut},
     wire,
 };
-use tepui_state::{Status, Task};
+use tepui_state::{Agent, Status, Task};
 
 /// In seconds. Nobody waits so long for a framework to come back.
 const YEAR: f64 = 365.0 * 86_400.0;
@@ -68,7 +68,7 @@ pub(super) fn state_of(row: &Task) -> i32 {
 /// What an agent said of itself.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentFacts {
-    pub(crate) row: Arc<log::Agent>,
+    pub(crate) row: Arc<Agent>,
     pub(crate) host: Arc<str>,
     pub(crate) attributes: Arc<[(Box<str>, Box<str>)]>,
     /// Region and zone.
@@ -80,9 +80,9 @@ pub(crate) struct AgentFacts {
 
 impl AgentFacts {
     /// Its row changes with every command; what `before` has read of it mostly does not.
-    pub(super) fn new(row: &Arc<log::Agent>, before: Option<&AgentFacts>) -> AgentFacts {
+    pub(super) fn new(row: &Arc<Agent>, before: Option<&AgentFacts>) -> AgentFacts {
         let is_same =
-            |it: &log::Agent| it.info_payload == row.info_payload && it.total == row.total;
+            |it: &Agent| it.info_payload == row.info_payload && it.total_key() == row.total_key();
         match before.filter(|it| is_same(&it.row)) {
             Some(same) => AgentFacts {
                 row: row.clone(),
@@ -92,10 +92,11 @@ impl AgentFacts {
         }
     }
 
-    fn read(row: &Arc<log::Agent>) -> AgentFacts {
+    fn read(row: &Arc<Agent>) -> AgentFacts {
         let info = agents::info(row);
         let mut reserved: BTreeMap<&str, Amounts> = BTreeMap::new();
-        for it in &row.total {
+        let total = row.total();
+        for it in &total {
             if let Some(innermost) = it.reservations.last() {
                 let one = Amounts::read(std::slice::from_ref(it), |_| true);
                 *reserved.entry(innermost.role()).or_default() += one;
@@ -109,7 +110,7 @@ impl AgentFacts {
                 let (region, zone) = (it.region.name.as_str(), it.zone.name.as_str());
                 (region.into(), zone.into())
             }),
-            total: Amounts::read(&row.total, |_| true),
+            total: Amounts::read(&total, |_| true),
             reserved: reserved
                 .into_iter()
                 .map(|(role, sum)| (role.into(), sum))

@@ -9,6 +9,7 @@ use crate::view::{
 use prost::Message;
 use tepui_master_machine::model::{Resources, id::AgentId, log, resources::ResourceFormat, wire};
 use tepui_server::proto::json;
+use tepui_state::Agent;
 
 /// How much is said of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub(crate) fn slaves(seen: &Seen, only: Option<&str>) -> String {
 }
 
 /// What the agent said of itself; empty when the row is of a version that said nothing.
-pub(crate) fn info(row: &log::Agent) -> wire::AgentInfo {
+pub(crate) fn info(row: &Agent) -> wire::AgentInfo {
     wire::AgentInfo::decode(row.info_payload.clone()).unwrap_or_default()
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn agent(
     it: &mut Writer,
     seen: &Seen,
     id: &AgentId,
-    row: &log::Agent,
+    row: &Agent,
     link: AgentLink,
     detail: Detail,
 ) {
@@ -73,7 +74,7 @@ pub(crate) fn agent(
     it.bool_field("deactivated", row.deactivated);
     it.string_field("version", &row.version);
     it.array_field("capabilities", |it| {
-        for capability in &row.capabilities {
+        for capability in &*row.capabilities {
             it.string(capability);
         }
     });
@@ -98,7 +99,7 @@ pub(crate) fn agent(
     }
 }
 
-fn identity(it: &mut Writer, row: &log::Agent, info: &wire::AgentInfo) {
+fn identity(it: &mut Writer, row: &Agent, info: &wire::AgentInfo) {
     it.string_field("id", &row.agent_id);
     it.string_field("hostname", &info.hostname);
     it.integer_field("port", info.port().try_into().unwrap_or_default());
@@ -109,7 +110,7 @@ fn identity(it: &mut Writer, row: &log::Agent, info: &wire::AgentInfo) {
 }
 
 /// An agent that was admitted in an earlier term and has not come back.
-pub(crate) fn recovered(it: &mut Writer, row: &log::Agent) {
+pub(crate) fn recovered(it: &mut Writer, row: &Agent) {
     it.object(|it| identity(it, row, &info(row)));
 }
 
@@ -196,7 +197,7 @@ pub(crate) fn limit(agent: &mut wire::master::response::get_agents::Agent, sight
 }
 
 /// AgentInfo with the id that the master gave.
-pub(crate) fn info_v1(row: &log::Agent) -> wire::AgentInfo {
+pub(crate) fn info_v1(row: &Agent) -> wire::AgentInfo {
     wire::AgentInfo {
         id: Some(wire::AgentId {
             value: row.agent_id.clone(),
@@ -209,7 +210,7 @@ pub(crate) fn info_v1(row: &log::Agent) -> wire::AgentInfo {
 pub(crate) fn registered_v1(
     view: &View,
     id: &AgentId,
-    row: &log::Agent,
+    row: &Agent,
     link: AgentLink,
 ) -> wire::master::response::get_agents::Agent {
     let sums = totals::of_agent(view, id);

@@ -12,7 +12,7 @@ use tepui_master_machine::model::{
     wire::{DrainState, TaskState, task_status::Reason},
 };
 use tepui_server::system;
-use tepui_state::{ClusterState, LEAVING, Task, is_leaving, is_terminal};
+use tepui_state::{Agent, ClusterState, LEAVING, Task, is_leaving, is_terminal};
 
 /// Entries that wait to be written down. One has some hundred happenings at most; what comes when there
 /// is no room is counted, and missed.
@@ -68,7 +68,7 @@ pub(super) struct Happening {
     pub(super) what: What,
     /// Who asked for it; empty for somebody without an account.
     pub(super) author: Option<String>,
-    pub(super) agent: Option<Arc<log::Agent>>,
+    pub(super) agent: Option<Arc<Agent>>,
     pub(super) framework: Option<Arc<log::Framework>>,
     pub(super) task: Option<Arc<Task>>,
 }
@@ -204,7 +204,7 @@ impl Notes {
                     Some(known) if is_away(known) => What::AgentBack,
                     Some(_) => return,
                 };
-                self.push(number, what).agent = Some(Arc::new(row.clone()));
+                self.push(number, what).agent = Some(Arc::new(row.into()));
             }
             Kind::AgentConnected(it) => {
                 let known = state.agent(&AgentId::from(it.agent_id.as_str()));
@@ -412,6 +412,6 @@ fn framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
     state.framework(&FrameworkId::from(id)).cloned()
 }
 
-fn is_away(row: &log::Agent) -> bool {
+fn is_away(row: &Agent) -> bool {
     row.state() == log::AgentState::Unreachable || row.disconnected_at_ns.is_some()
 }

@@ -21,7 +21,7 @@ use tepui_master_machine::{
     output::ViewChange,
     tally::Tally,
 };
-use tepui_state::ClusterState;
+use tepui_state::{Agent, ClusterState};
 
 /// Connection of a framework in this term.
 #[derive(Debug, Clone, Default)]
@@ -232,8 +232,8 @@ impl View {
     }
 
     /// All that may be offered of an agent: the total of its row, and what it oversubscribes.
-    pub(crate) fn total(&self, id: &AgentId, row: &log::Agent) -> Resources {
-        let mut total = totals::resources(&row.total);
+    pub(crate) fn total(&self, id: &AgentId, row: &Agent) -> Resources {
+        let mut total = row.resources();
         if let Some(more) = self.oversubscribed.get(id) {
             total.add(more);
         }
@@ -309,18 +309,18 @@ impl View {
     /// Admitted agents that were connected in this term.
     pub(crate) fn registered_agents(
         &self,
-    ) -> impl Iterator<Item = (&AgentId, &Arc<log::Agent>, AgentLink)> {
+    ) -> impl Iterator<Item = (&AgentId, &Arc<Agent>, AgentLink)> {
         self.admitted_agents()
             .filter_map(|(id, row)| Some((id, row, self.agent_link(id)?)))
     }
 
     /// Admitted agents that have not come back in this term.
-    pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<log::Agent>)> {
+    pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
         self.admitted_agents()
             .filter(|(id, _)| !self.agents.contains_key(*id))
     }
 
-    fn admitted_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<log::Agent>)> {
+    fn admitted_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
         self.state
             .agents()
             .filter(|(_, row)| row.state == log::AgentState::Admitted as i32)

@@ -159,7 +159,7 @@ pub(crate) fn by_role(view: &View) -> BTreeMap<Role, RoleUse> {
     }
     for (id, row, _) in view.registered_agents() {
         let sum = of_agent(view, id);
-        for (role, reserved) in resources(&row.total).reserved() {
+        for (role, reserved) in row.resources().reserved() {
             let entry = roles.entry(role.clone()).or_default();
             entry.reserved.add(&amounts(&reserved));
             let mut unallocated = amounts(&reserved);

@@ -149,7 +149,7 @@ impl Offers {
             return 0;
         };
         let mut total = Amounts::default();
-        total.add(&row.total);
+        total.add(&row.total());
         let used = self.used(master, state, agent);
         let of = |it: &Amounts| match name {
             "ports" => it.ports.len() as i64,
@@ -369,7 +369,7 @@ impl Offers {
             return Err(format!("agent {agent} is offered and not known"));
         };
         let mut total = Amounts::default();
-        total.add(&row.total);
+        total.add(&row.total());
         let used = self.used(master, state, agent);
         let over = used
             .scalars
@@ -495,7 +495,7 @@ fn check_wanted(state: &ClusterState, offer: &Offer) -> Result<(), String> {
 }
 
 /// Whether the machine of an agent is down, if it is to be maintained at all.
-fn maintenance(state: &ClusterState, row: &tepui_model::log::Agent) -> Option<bool> {
+fn maintenance(state: &ClusterState, row: &tepui_state::Agent) -> Option<bool> {
     let info = wire::AgentInfo::decode(row.info_payload.clone()).unwrap_or_default();
     let machines = &state.maintenance()?.machines;
     let machine = machines.iter().find(|it| it.hostname == info.hostname)?;

@@ -391,7 +391,7 @@ impl Framework {
         let Some(mind) = reign.mind() else {
             return Some(format!("nobody leads framework {}", self.number));
         };
-        let is_usable = |it: &tepui_model::log::Agent| {
+        let is_usable = |it: &tepui_state::Agent| {
             let is_attached = it.state() == AgentState::Admitted && it.disconnected_at_ns.is_none();
             is_attached && !it.deactivated && it.drain.is_none()
         };

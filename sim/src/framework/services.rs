@@ -148,8 +148,8 @@ fn unsettled_apps(view: &View, agents: usize) -> Option<String> {
 /// Agents keep something for those instances alone that there are.
 fn unsettled_reservations(view: &View, state: &ClusterState) -> Option<String> {
     let known: BTreeSet<String> = instances(view).map(|it| it.id.to_string()).collect();
-    let reserved = state.agents().flat_map(|(_, it)| &it.total);
-    let mut reserved = reserved.filter_map(instance);
+    let all: Vec<_> = state.agents().flat_map(|(_, it)| it.total()).collect();
+    let mut reserved = all.iter().filter_map(instance);
     let left = reserved.find(|it| !known.contains(*it))?;
     Some(format!("something is still reserved for {left}"))
 }
