@@ -1,7 +1,7 @@
 //! `tepui-bench failover`: from the death of the leader to the next offer, over the size of the
 //! cluster.
 //!
-//! Three masters, agents that run nothing on real sockets (a hundred share a connection, each
+//! Three masters, agents that run nothing on real sockets (a hundred share a connection unless told otherwise, each
 //! with a link to every master), tasks that do not end, one framework. The framework keeps the
 //! offers it gets, so the next one comes from the next leader. Agents' threads have the lowest
 //! priority: in a cluster they are on other machines.

@@ -3,9 +3,10 @@
 //! acknowledged or once the time is over that its command would sleep.
 //!
 //! What is left is the cost of the masters, the links and the framework. Agents share
-//! connections: each link is a stream of its own.
+//! connections, on which each link is a stream of gRPC, unless a run gives each its own.
 
 use anyhow::{Context, Result};
+use futures_util::stream::BoxStream;
 use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +29,7 @@ use tepui_proto::{
         log::v1::{RunTask, command},
     },
 };
+use tepui_server::{body::MAX_BODY, links::Link};
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::transport::{Channel, Endpoint};
@@ -67,6 +69,7 @@ const LAST_BACKOFF: Duration = Duration::from_secs(5);
 pub(crate) struct Connections {
     /// By master, then by group of agents.
     channels: Vec<Vec<Channel>>,
+    masters: Vec<SocketAddr>,
     /// Agents of a group.
     sharing: usize,
 }
@@ -83,7 +86,11 @@ impl Connections {
         agents: usize,
         sharing: usize,
     ) -> Result<Connections> {
-        let groups = agents.div_ceil(sharing);
+        let groups = if sharing > 1 {
+            agents.div_ceil(sharing)
+        } else {
+            0
+        };
         let mut channels = Vec::new();
         for master in masters {
             let endpoint = Endpoint::from_shared(format!("http://{master}"))?
@@ -91,7 +98,29 @@ impl Connections {
                 .connect_timeout(Duration::from_secs(2));
             channels.push((0..groups).map(|_| endpoint.connect_lazy()).collect());
         }
-        Ok(Connections { channels, sharing })
+        Ok(Connections {
+            channels,
+            masters: masters.to_vec(),
+            sharing,
+        })
+    }
+
+    /// Opens the link of an agent to a master. One that shares nothing has the kind of real agents.
+    async fn attach(
+        &self,
+        master: usize,
+        agent: usize,
+        said: ReceiverStream<AgentMessage>,
+    ) -> Result<BoxStream<'static, Result<MasterMessage, String>>> {
+        let Some(channel) = self.channels[master].get(agent / self.sharing) else {
+            let master = self.masters[master].to_string();
+            let link = Link::open(&master, None, Default::default()).await?;
+            return Ok(link.converse(said, MAX_BODY));
+        };
+        let heard = AgentLinkClient::new(channel.clone()).attach(said).await?;
+        Ok(Box::pin(
+            heard.into_inner().map(|it| it.map_err(|it| it.to_string())),
+        ))
     }
 }
 
@@ -227,13 +256,11 @@ impl Agent {
 
     /// Keeps a link to one master, for ever.
     pub(crate) async fn keep_link(self: Arc<Self>, connections: Arc<Connections>, master: usize) {
-        let group = self.index / connections.sharing;
-        let mut client = AgentLinkClient::new(connections.channels[master][group].clone());
         let mut backoff = FIRST_BACKOFF;
         loop {
             let mut was_open = false;
             // The end of a link is a master's end, which is what some runs are about.
-            let _ = self.link(&mut client, &mut was_open).await;
+            let _ = self.link(&connections, master, &mut was_open).await;
             if was_open {
                 self.counters.links.fetch_sub(1, Ordering::Relaxed);
                 backoff = FIRST_BACKOFF;
@@ -243,12 +270,16 @@ impl Agent {
         }
     }
 
-    async fn link(&self, client: &mut AgentLinkClient<Channel>, was_open: &mut bool) -> Result<()> {
+    async fn link(
+        &self,
+        connections: &Connections,
+        master: usize,
+        was_open: &mut bool,
+    ) -> Result<()> {
         let (sender, frames) = mpsc::channel(FRAMES);
-        let mut messages = client
-            .attach(ReceiverStream::new(frames))
-            .await?
-            .into_inner();
+        let mut messages = connections
+            .attach(master, self.index, ReceiverStream::new(frames))
+            .await?;
         *was_open = true;
         self.counters.links.fetch_add(1, Ordering::Relaxed);
         // Only the leader is told what ends.
@@ -266,7 +297,7 @@ impl Agent {
             };
             let answers = tokio::select! {
                 message = messages.next() => {
-                    let Some(message) = message.transpose()? else {
+                    let Some(message) = message.transpose().map_err(anyhow::Error::msg)? else {
                         return Ok(());
                     };
                     if let Some(master_message::Kind::Leader(leader)) = &message.kind {

@@ -8,7 +8,7 @@
 //! closes. HTTP/2 has streams for that, but a client that is told to stop sending may lose the answer
 //! that comes with it, as curl 7.88 does: so it is read there, too.
 
-use crate::{accounts, answers, guesses::Guesses, guests::Guest, messages, pages, respond};
+use crate::{accounts, answers, guesses::Guesses, guests::Guest, links, messages, pages, respond};
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Version, header};
@@ -56,6 +56,8 @@ pub(crate) struct Caller {
     pub(crate) is_safe: bool,
     /// Whom the client's certificate names.
     pub(crate) principal: Option<HeaderValue>,
+    /// What the connection goes on as behind its last answer.
+    pub(crate) link: Mutex<Option<links::Granted>>,
 }
 
 /// Has the router answer a request.
@@ -79,11 +81,15 @@ pub(crate) async fn answer(
     }
     caller.guest.asks(request.headers());
     let is_grpc = respond::is_grpc(request.headers());
+    let link = is_grpc.then(|| links::Asked::by(&mut request));
+    let (link, of_link) = link.flatten().unzip();
     let request = request.map(|body| {
-        let body = Body::new(Watched {
-            body: Some(body),
-            begun: false,
-            unread: unread.clone(),
+        let body = of_link.unwrap_or_else(|| {
+            Body::new(Watched {
+                body: Some(body),
+                begun: false,
+                unread: unread.clone(),
+            })
         });
         if is_grpc {
             messages::bounded(body)
@@ -108,6 +114,15 @@ pub(crate) async fn answer(
     if !is_grpc && !is_over(&unread, asks_first).await && one_by_one {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
+    }
+    if let Some(link) = link {
+        let granted;
+        (response, granted) = link.answer(response);
+        if granted.is_some() {
+            *caller.link.lock().unwrap_or_else(PoisonError::into_inner) = granted;
+            // It stays at work: what comes from here on is the head of no other request.
+            return Ok(response);
+        }
     }
     caller.guest.is_answered();
     Ok(response)

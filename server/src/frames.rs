@@ -4,7 +4,7 @@
 //! an agent that was given forty tasks. Here a message is read from the piece of the body that it came in, and
 //! what leaves is written into memory that goes with it. Between two messages a stream holds nothing.
 //!
-//! On the wire nothing differs (gRPC over HTTP/2, "Length-Prefixed-Message"), and HTTP/2 controls the flow as ever.
+//! On the wire nothing differs (gRPC over HTTP/2, "Length-Prefixed-Message").
 
 use crate::messages::HEAD;
 use axum::body::Body;
@@ -81,6 +81,22 @@ impl Reader {
                 return Ok(None);
             };
             self.piece = frame.into_data().unwrap_or_default();
+        }
+    }
+
+    /// The same for the next one that is not empty: by those an end of a [link](crate::links) says that it is there.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn next_with_content<T>(
+        &mut self,
+        read: impl Fn(&[u8]) -> T,
+    ) -> Result<Option<T>, Error> {
+        loop {
+            match self.next(|it| (!it.is_empty()).then(|| read(it))).await? {
+                Some(None) => {}
+                message => return Ok(message.flatten()),
+            }
         }
     }
 

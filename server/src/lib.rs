@@ -28,6 +28,7 @@ mod guesses;
 mod guests;
 mod heads;
 pub mod interface;
+pub mod links;
 pub mod listener;
 mod log_files;
 pub mod logging;

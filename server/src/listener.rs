@@ -6,6 +6,7 @@ use crate::{
     guesses::Guesses,
     guests::{Guest, Guests},
     heads::Heard,
+    links::Granted,
     opening::{self, Io, Opened},
     ports,
     reload::Live,
@@ -24,7 +25,11 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use rustix::{io::Errno, net::sockopt};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::watch,
@@ -256,6 +261,23 @@ impl Port {
         guest: Arc<Guest>,
         watcher: Watcher,
     ) {
+        // Apart: an agent's link outlasts it, and needs a small part of its room.
+        let link = Box::pin(self.answer(socket, peer, guest, watcher)).await;
+        if let Some(link) = link
+            && let Err(error) = link.carry().await
+        {
+            tracing::debug!(%peer, %error, "a link ended");
+        }
+    }
+
+    /// Serves a connection for as long as it speaks HTTP; what it goes on as.
+    async fn answer(
+        self: Arc<Self>,
+        socket: TcpStream,
+        peer: SocketAddr,
+        guest: Arc<Guest>,
+        watcher: Watcher,
+    ) -> Option<Granted> {
         // Latency of small frames matters more than their number.
         let _ = socket.set_nodelay(true);
         // A kernel without it leaves such clients to their own time-outs.
@@ -271,7 +293,7 @@ impl Port {
         };
         let opened = tokio::select! {
             opened = opened => opened,
-            () = self.stop.stopped() => return,
+            () = self.stop.stopped() => return None,
         };
         let Opened {
             io,
@@ -282,7 +304,7 @@ impl Port {
             Ok(Ok(Some(opened))) => opened,
             Ok(Ok(None)) | Err(_) => {
                 tracing::debug!(%peer, "a connection said too little");
-                return;
+                return None;
             }
             Ok(Err(error)) => {
                 self.tell(
@@ -290,7 +312,7 @@ impl Port {
                     "a connection did not come about",
                     &error.to_string(),
                 );
-                return;
+                return None;
             }
         };
         let caller = Arc::new(Caller {
@@ -300,11 +322,12 @@ impl Port {
             name: is_near.then(|| self.name.clone()),
             is_safe,
             principal: principal.and_then(|it| it.try_into().ok()),
+            link: Mutex::default(),
         });
-        let router = self.router.clone();
+        let (router, asks) = (self.router.clone(), caller.clone());
         let service = tower::service_fn(move |request: http::Request<Incoming>| {
             // Apart: a stream keeps the room of this future for as long as it lasts, and each agent has one.
-            Box::pin(exchange::answer(router.clone(), request, caller.clone()))
+            Box::pin(exchange::answer(router.clone(), request, asks.clone()))
         });
         let (http, io): (_, Box<dyn Io>) = match is_http2 {
             true => (self.http.clone().http2_only(), io),
@@ -319,6 +342,8 @@ impl Port {
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(%peer, error, "a connection ended");
         }
+        let link = caller.link.lock();
+        link.unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 

@@ -196,6 +196,14 @@ pub fn stats() -> String {
     )
 }
 
+/// From now on this process gets no transparent huge pages, which its allocator asks for: with them all room between what
+/// is used counts as well, 20 to 30 MB of a process that has little, and nothing was seen to be faster. Children inherit
+/// this, so it is not for agents.
+pub fn do_without_large_pages() {
+    // A kernel that does not know the word has none.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

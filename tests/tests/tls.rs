@@ -126,6 +126,13 @@ fn everybody_speaks_tls_also_when_certificates_change() -> Result<()> {
         masters.add_agent(&texts(&agent))?;
     }
     run_task(&masters.addresses(), &files.flags(""))?;
+    // Nothing else would show it: they work either way, and take much more of their masters' memory.
+    for told in masters.agents.iter().map(|it| it.output()) {
+        assert!(
+            told.contains("registered") && !told.contains("by HTTP/2"),
+            "{told}"
+        );
+    }
     for transport in [Transport::Grpc, Transport::Http] {
         subscribe(&masters, &files, transport)?;
     }

@@ -8,7 +8,7 @@ use crate::{
     doors::metrics::Counters,
     shell::{machine_thread::Inbox, relay::Readers},
 };
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::Rng;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -23,8 +23,13 @@ use tepui_agent_machine::{
     model::link::{AgentMessage, Leader, MasterMessage, agent_message, master_message},
 };
 use tepui_server::{
-    body::MAX_BODY, pieces, proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
-    reload::Live, repeats::Repeats, version,
+    body::MAX_BODY,
+    links::{Declined, Link},
+    pieces,
+    proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
+    reload::Live,
+    repeats::Repeats,
+    version,
 };
 use tepui_tls::Client as Tls;
 use tokio::{
@@ -33,7 +38,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
-    Code, Request, Streaming,
+    Code, Request, Status,
     metadata::AsciiMetadataValue,
     transport::{Channel, Endpoint},
 };
@@ -51,7 +56,7 @@ const LAST_REFUSED: Duration = Duration::from_secs(60);
 /// Before a second way to a master that is linked is looked at again.
 const DUPLICATE: Duration = Duration::from_secs(60);
 /// Silence after which a registered link is dropped, until a master says another
-/// (`15 s * 5`). Idle links are watched by pings of HTTP/2.
+/// (`15 s * 5`). Idle links are watched by what carries them.
 const SILENCE: Duration = Duration::from_secs(75);
 /// The longest frame of a master: a task as long as a framework's request may be, and what the
 /// master says with it.
@@ -64,6 +69,9 @@ const HINTED: usize = 8;
 
 /// Bytes of messages of executors that wait for a link: what is beyond is lost, as it may be with Mesos.
 const MESSAGES: usize = 16 << 20;
+
+/// What a master says on a link, or why that broke.
+type Heard = BoxStream<'static, Result<MasterMessage, String>>;
 
 /// A link on which the agent is invited.
 struct Open {
@@ -167,7 +175,35 @@ impl Links {
         }
     }
 
-    /// A connection to a master.
+    /// Opens a link for what the agent says: on a connection that carries nothing else, where the master knows of that.
+    async fn attach(
+        &self,
+        address: &str,
+        said: impl Stream<Item = AgentMessage> + Send + 'static,
+    ) -> Result<Heard, Status> {
+        let silent = |_| Status::unavailable("it does not answer");
+        let headers = self.request(()).into_parts().0.into_headers();
+        let opened = Link::open(address, self.tls.as_ref(), headers);
+        match timeout(2 * CONNECT, opened).await.map_err(silent)? {
+            Ok(link) => return Ok(link.converse(said, MAX_FRAME)),
+            Err(Declined::Unreachable(error)) => {
+                return Err(Status::unavailable(tepui_errors::chain(&error)));
+            }
+            Err(Declined::Refused(head)) => {
+                let status = Status::from_header_map(&head);
+                return Err(status.unwrap_or_else(|| Status::unknown("it refuses the link")));
+            }
+            Err(Declined::Unknown(why)) => {
+                tracing::info!(master = address, why, "the link is tried by HTTP/2")
+            }
+        }
+        let mut client = self.connect(address).await.map_err(Status::unavailable)?;
+        let attached = timeout(CONNECT, client.attach(self.request(said))).await;
+        let heard = attached.map_err(silent)??.into_inner();
+        Ok(heard.map_err(|it| it.message().to_owned()).boxed())
+    }
+
+    /// A connection of gRPC to a master.
     ///
     /// # Errors
     /// Why there is none.
@@ -526,20 +562,15 @@ async fn attempt(links: &Arc<Links>, address: &str, reported: &mut bool) -> Ende
         }
         Ended::Failed
     };
-    let mut client = match links.connect(address).await {
-        Ok(client) => client,
-        Err(problem) => return report(problem),
-    };
     let (frames, queue) = mpsc::channel(FRAMES);
     let messages = Arc::new(AtomicUsize::new(0));
     let waiting = messages.clone();
     let queue = ReceiverStream::new(queue).inspect(move |frame| {
         waiting.fetch_sub(length(frame), Relaxed);
     });
-    let request = links.request(queue);
-    let stream = match timeout(CONNECT, client.attach(request)).await {
-        Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => {
+    let stream = match links.attach(address, queue).await {
+        Ok(stream) => stream,
+        Err(status) => {
             // As older releases refuse it where they do not lead.
             let leader = status
                 .metadata()
@@ -559,7 +590,6 @@ async fn attempt(links: &Arc<Links>, address: &str, reported: &mut bool) -> Ende
                 ended => ended,
             };
         }
-        Err(_) => return report("it does not answer".to_owned()),
     };
     let up = Up {
         links: links.clone(),
@@ -580,7 +610,7 @@ async fn attempt(links: &Arc<Links>, address: &str, reported: &mut bool) -> Ende
 }
 
 /// Hands the frames of a leader to the machine, until the link ends or is silent.
-async fn serve(links: &Arc<Links>, up: &Up, mut stream: Streaming<MasterMessage>) -> Ended {
+async fn serve(links: &Arc<Links>, up: &Up, mut stream: Heard) -> Ended {
     let master = up.address.as_str();
     let mut session: Option<Session> = None;
     let mut silence = SILENCE;
@@ -593,9 +623,9 @@ async fn serve(links: &Arc<Links>, up: &Up, mut stream: Streaming<MasterMessage>
     };
     loop {
         let message = match (&session, said) {
-            (Some(_), _) => timeout(silence, stream.message()).await,
-            (None, true) => Ok(stream.message().await),
-            (None, false) => timeout(UNINVITED, stream.message()).await,
+            (Some(_), _) => timeout(silence, stream.try_next()).await,
+            (None, true) => Ok(stream.try_next().await),
+            (None, false) => timeout(UNINVITED, stream.try_next()).await,
         };
         let message = match message {
             Ok(Ok(Some(message))) => message,
@@ -603,8 +633,7 @@ async fn serve(links: &Arc<Links>, up: &Up, mut stream: Streaming<MasterMessage>
                 tracing::info!(master, "the master ended the link");
                 return ended(registers);
             }
-            Ok(Err(status)) => {
-                let problem = status.message();
+            Ok(Err(problem)) => {
                 tracing::info!(master, problem, "the link broke");
                 return ended(registers);
             }

@@ -2,10 +2,11 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures_util::StreamExt;
-use reqwest::{Response, header};
+use reqwest::{Response, StatusCode, header};
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
+    time::{Duration, Instant},
 };
 use tepui_cli::Context;
 use tepui_proto::{json, mesos::v1::scheduler, recordio};
@@ -16,6 +17,9 @@ pub(super) const TRANSPORTS: &[&str] = &["grpc", "http", "json"];
 
 /// Larger events are refused; offers of 40,000 agents in JSON are about 80 MB.
 const MAX_RECORD: usize = 512 << 20;
+
+/// Masters have so long to elect a leader.
+const ELECTION: Duration = Duration::from_secs(30);
 
 /// What a framework hears.
 pub(super) enum Heard {
@@ -161,7 +165,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Cl
     let mut url = format!("{scheme}://{master}/api/v1/scheduler");
     // One that follows names the leader; a second redirection would be a change of leader.
     for _ in 0..3 {
-        let response = http.post(&url, None, &subscribe).await?;
+        let response = http.post_to_leader(&url, &subscribe).await?;
         if response.status().is_redirection() {
             url = http
                 .location(&response)
@@ -202,6 +206,18 @@ impl Http {
         match to.strip_prefix("//") {
             Some(rest) => Some(format!("{}://{rest}", self.scheme)),
             None => Some(to.to_owned()),
+        }
+    }
+
+    /// Posts again while no master leads: they may have just been started.
+    async fn post_to_leader(&self, url: &str, call: &scheduler::Call) -> reqwest::Result<Response> {
+        let since = Instant::now();
+        loop {
+            let response = self.post(url, None, call).await?;
+            if response.status() != StatusCode::SERVICE_UNAVAILABLE || since.elapsed() > ELECTION {
+                return Ok(response);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 

@@ -61,7 +61,9 @@ impl Joins {
 
 /// The next frame. A connection that broke says nothing of the agent, and is no error.
 async fn frame(frames: &mut Reader) -> Result<Option<Box<AgentMessage>>, String> {
-    let read = frames.next(|it| codec::decode(it).map(Box::new)).await;
+    let read = frames
+        .next_with_content(|it| codec::decode(it).map(Box::new))
+        .await;
     let read = read.map_err(|error| error.to_string())?;
     read.transpose().map_err(|it| it.message().to_owned())
 }

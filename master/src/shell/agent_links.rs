@@ -43,7 +43,7 @@ use tepui_master_machine::{
 };
 use tepui_server::{
     auth::Realm,
-    frames,
+    frames, links,
     proto::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
@@ -82,9 +82,6 @@ const BETWEEN_TELLING: Duration = Duration::from_millis(5);
 /// An invited agent that has not answered for so long gives its place to the next one. It may
 /// still come.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Bytes of messages that leave together, about.
-const BATCH: usize = 32 << 10;
 
 /// The service. It is written out instead of generated, for the sake of its [`frames`].
 #[derive(Debug, Clone)]
@@ -253,7 +250,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinks {
 
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let attached = match request.uri().path() {
-            "/tepui.agent.v1.AgentLink/Attach" => self.attach(Request::from_http(request)),
+            links::PATH => self.attach(Request::from_http(request)),
             "/tepui.agent.v1.AgentLink/Answer" => {
                 let links = self.clone();
                 return Box::pin(async move {
@@ -428,7 +425,7 @@ impl Outgoing {
     /// The next messages for the agent, as many as wait; `None` at the end of the link.
     async fn batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
-        while !self.is_over && (batch.is_empty() || batch.len() < BATCH && self.has_more()) {
+        while !self.is_over && (batch.is_empty() || batch.len() < links::BATCH && self.has_more()) {
             let message = match self.current.is_some() {
                 true => self.converse().await,
                 false => self.idle().await,

@@ -177,8 +177,7 @@ fn text(word: OsString) -> String {
 
 /// The binary: with the flags of the command line and the environment, until a signal.
 pub async fn run<P: Program>(arguments: impl Iterator<Item = String>) -> ExitCode {
-    // They are of use to who has much, and take 20 MB of who has little. A kernel that does not know the word has none.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    tepui_server::system::do_without_large_pages();
     let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let folder = Some(Path::new(P::FOLDER));
     let parsed = match P::TABLE.parse(arguments, environment, folder) {
