@@ -248,7 +248,7 @@ impl World {
                 ));
             }
             let theirs = Resources::from_wire(&agent.total()).unwrap_or_default();
-            let ours = Resources::from_wire(&row.total()).unwrap_or_default();
+            let ours = row.resources();
             if !ours.is_equivalent(&theirs) {
                 return Some(format!(
                     "agent {} has {theirs} on its disk, and the log says {ours}",

@@ -362,7 +362,8 @@ impl Machine {
 /// The totals after a re-registration: the log's, moved by what the operator changed in
 /// the agent's configuration. What is reserved or a volume cannot be configured away.
 fn total_after(row: &Agent, registration: &Registration) -> Result<Resources, Refusal> {
-    let mut total = row.resources();
+    let mut total = Resources::from_wire(&row.total())
+        .map_err(|error| Refusal::retry(format!("totals of the agent's row: {error}")))?;
     let before = AgentInfo::from_payload(row.info_payload.clone()).resources;
     let after = &registration.info.resources;
     if before.is_equivalent(after) {
