@@ -3,11 +3,9 @@
 use crate::{flag_values::Reconfiguration, flags::Flags, resources, shell::detector::Detector};
 use anyhow::{Context, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use std::{
     collections::BTreeSet,
     ffi::OsStr,
-    fs::File,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
@@ -113,10 +111,12 @@ fn authorization(flags: &Flags) -> Result<Option<String>> {
     Ok(Some(format!("Basic {pair}")))
 }
 
-/// The folder of an agent of Mesos: its sandboxes lie where ours would, and are not ours to
-/// remove.
-fn is_of_mesos(work_dir: &Path) -> bool {
-    work_dir.join("meta/slaves").exists()
+/// Returns whether the agent works in the subdirectory `tepui`. It does so in the work directory of a
+/// Mesos agent, whose sandboxes it would otherwise garbage-collect. Release 1bcbccf used such a
+/// directory directly; an agent whose only checkpoints are there stays, or it would lose its tasks.
+fn uses_subdirectory(work_dir: &Path) -> bool {
+    let has = |path: &str| work_dir.join(path).exists();
+    has("meta/slaves") && (has("tepui/meta/checkpoint.log") || !has("meta/checkpoint.log"))
 }
 
 /// An address of documentation, to which nothing is sent.
@@ -125,7 +125,7 @@ const ELSEWHERE: &str = "192.0.2.1:9";
 /// Absolute path of `--work_dir`, which is made unless the flags are only to be checked.
 fn work_dir(given: Option<&Path>, only_check: bool) -> Result<PathBuf> {
     let mut folder = given.context("--work_dir is required")?.to_owned();
-    if is_of_mesos(&folder) {
+    if uses_subdirectory(&folder) {
         folder.push("tepui");
     }
     let shown = folder.display().to_string();
@@ -135,21 +135,9 @@ fn work_dir(given: Option<&Path>, only_check: bool) -> Result<PathBuf> {
     // Tasks reach their sandboxes through it.
     tepui_beneath::shared_folder(&folder)
         .with_context(|| format!("--work_dir: {shown} cannot be made"))?;
-    // Other file systems have no such flag.
-    let _ = spread(&folder.join("slaves"));
     folder
         .canonicalize()
         .with_context(|| format!("--work_dir: {shown}"))
-}
-
-/// Makes the folder of all agents' sandboxes, and has an ext4 begin those of each agent where there is much room, as it
-/// does with the folders of `/home`. Elsewhere it looks at all neighbours before it makes one of the six files and folders
-/// of a sandbox; without a journal also at those that were deleted within the last minutes.
-fn spread(folder: &Path) -> std::io::Result<()> {
-    tepui_beneath::shared_folder(folder)?;
-    let folder = File::open(folder)?;
-    let flags = ioctl_getflags(&folder)?;
-    Ok(ioctl_setflags(&folder, flags | IFlags::TOPDIR)?)
 }
 
 impl Settings {
@@ -349,6 +337,7 @@ impl Settings {
         };
         let owner = containerizer::owner::of(&self.work_dir)?;
         let mut config = containerizer::Config::new(runtime_dir, owner);
+        config.legacy_owner = containerizer::owner::read_legacy(&self.work_dir)?;
         config.in_memory = in_memory;
         config.hostname = Some(identity.hostname.clone());
         let enable_cfs = flags.cgroups_enable_cfs;
@@ -527,6 +516,38 @@ mod tests {
         assert_eq!(identity.hostname, "127.0.0.1");
         let everywhere = settings.at("0.0.0.0:5051".parse().unwrap());
         assert_eq!(everywhere.address.ip(), Ipv4Addr::LOCALHOST);
+    }
+
+    fn create_file(path: &Path, content: &str) {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+
+    #[test]
+    fn the_containerizer_gets_the_legacy_owner() {
+        let folder = tempfile::tempdir().unwrap();
+        create_file(&folder.path().join("meta/owner"), "5f0e-11");
+        let settings = Settings {
+            work_dir: folder.path().to_owned(),
+            ..settings(&["--master=127.0.0.1:5050", "--containerizers=docker"]).unwrap()
+        };
+        let identity = settings.at("127.0.0.1:5051".parse().unwrap());
+        let config = settings.containerizer(&identity).unwrap();
+        assert_eq!(config.legacy_owner.as_deref(), Some("5f0e-11"));
+    }
+
+    #[test]
+    fn in_a_mesos_work_dir_the_agent_stays_with_its_checkpoints() {
+        let folder = tempfile::tempdir().unwrap();
+        let top = folder.path().canonicalize().unwrap();
+        for (file, expected) in [
+            ("meta/slaves/latest", top.join("tepui")),
+            ("meta/checkpoint.log", top.clone()),
+            ("tepui/meta/checkpoint.log", top.join("tepui")),
+        ] {
+            create_file(&top.join(file), "");
+            assert_eq!(work_dir(Some(&top), false).unwrap(), expected, "{file}");
+        }
     }
 
     #[test]

@@ -137,6 +137,9 @@ pub struct Config {
     /// the cgroup, so that agents sharing a machine leave each other's alone, and an agent finds
     /// what was started here even when the directory was removed. See [`crate::owner::of`].
     pub owner: String,
+    /// The owner that an earlier release used for this work directory. Its containers are recovered
+    /// and cleaned up like those of `owner`. See [`crate::owner::read_legacy`].
+    pub legacy_owner: Option<String>,
     /// Docker, when wanted.
     pub docker: Option<DockerConfig>,
     /// Processes, when wanted.
@@ -160,6 +163,7 @@ impl Config {
             runtime_dir: runtime_dir.into(),
             in_memory: false,
             owner: owner.into(),
+            legacy_owner: None,
             docker: Some(DockerConfig::default()),
             process: Some(ProcessConfig::default()),
             logs: LogBounds::default(),

@@ -9,9 +9,9 @@
 //! A place is the machine, the file system and the path on that file system. The path that an
 //! agent sees would not do: agents that run in containers of one engine often have the same.
 
-use crate::error::Error;
+use crate::{error::Error, runtime::validate_id};
 use procfs::process::{MountInfo, Process};
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 /// The name of the place of a work directory, which is made if it is not there: 32 hexadecimal
 /// digits, the same for as long as the machine is not started anew, whatever becomes of the
@@ -36,6 +36,23 @@ pub fn of(directory: &Path) -> Result<String, Error> {
         device.as_bytes(),
         path.as_os_str().as_encoded_bytes(),
     ]))
+}
+
+/// Returns the owner in `<work_dir>/meta/owner`, if there is one.
+///
+/// Release 1bcbccf generated a random owner and stored it there. Its tasks keep that name in their
+/// cgroup paths and Docker labels for as long as they run.
+///
+/// # Errors
+/// The file exists but cannot be read.
+pub fn read_legacy(work_dir: &Path) -> Result<Option<String>, Error> {
+    let file = work_dir.join("meta/owner");
+    match fs::read_to_string(&file) {
+        // That release replaced an invalid owner before it launched anything, so no container has one.
+        Ok(text) => Ok(Some(text.trim().to_owned()).filter(|it| validate_id(it).is_ok())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Error::file("read", &file)(error)),
+    }
 }
 
 /// The file system that holds a path, and the path there.
@@ -83,6 +100,17 @@ mod tests {
         std::os::unix::fs::symlink(&work, &link).expect("link");
         assert_eq!(of(&link).expect("a name"), before, "another way to it");
         assert_eq!(before.len(), 32);
+    }
+
+    #[test]
+    fn the_legacy_owner_is_a_single_path_component() {
+        let work = tempfile::tempdir().expect("a temporary directory");
+        assert_eq!(read_legacy(work.path()).expect("read"), None);
+        fs::create_dir(work.path().join("meta")).expect("create");
+        for (content, owner) in [("5f0e-11\n", Some("5f0e-11")), ("", None), ("..", None)] {
+            fs::write(work.path().join("meta/owner"), content).expect("write");
+            assert_eq!(read_legacy(work.path()).expect("read").as_deref(), owner);
+        }
     }
 
     #[test]

@@ -330,41 +330,6 @@ async fn a_tenth_of_a_processor_is_a_tenth() {
     world.exited().await;
 }
 
-/// Cgroups of version 1 are used again.
-#[tokio::test]
-async fn what_a_task_used_is_not_counted_for_the_next() {
-    let mut world = World::with(|it| it.process.as_mut().expect("set").enable_cfs = false).await;
-    let busy = "i=0; while [ $i -lt 1000000 ]; do i=$((i+1)); done";
-    let containerizer = world.containerizer.clone();
-    // What somebody has read once, the kernel does not take back.
-    for (name, is_watched) in [("alone", false), ("watched", true)] {
-        let busy = world.spec(Kind::Process, name, busy);
-        let id = &busy.container_id;
-        world.launch(&busy).await;
-        let is_idle = |it: &wire::ResourceStatistics| used(it) < 0.1;
-        while is_watched
-            && containerizer
-                .statistics(id)
-                .await
-                .as_ref()
-                .is_ok_and(is_idle)
-        {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(world.exited().await.exit, Exit::Code(0));
-        containerizer.remove(id).await.expect("remove");
-        let next = world.spec(Kind::Process, &format!("after-{name}"), "sleep 1000");
-        world.launch(&next).await;
-        let id = &next.container_id;
-        let usage = containerizer.statistics(id).await.expect("statistics");
-        assert!(used(&usage) < 0.1, "{name}: {usage:?}");
-        assert_eq!(usage.mem_limit_bytes, Some(64 << 20));
-        assert!(usage.processes.unwrap_or(0) >= 1);
-        containerizer.destroy(id).await.expect("destroy");
-        world.exited().await;
-    }
-}
-
 /// An agent that ends leaves no cgroups, but for those of tasks that live on.
 #[tokio::test]
 async fn an_agent_without_tasks_leaves_no_groups() {
@@ -378,6 +343,7 @@ async fn an_agent_without_tasks_leaves_no_groups() {
     assert_eq!(world.run(&short).await.exit, Exit::Code(0));
     let removed = world.containerizer.remove(&short.container_id).await;
     removed.expect("remove");
+    assert!(!ours.iter().any(|it| it.join(&short.container_id).exists()));
     let long = world.spec(Kind::Process, "long", "sleep 1000");
     world.launch(&long).await;
     assert!(ours.iter().any(|it| it.exists()));
@@ -393,26 +359,6 @@ async fn an_agent_without_tasks_leaves_no_groups() {
     world.containerizer.detach();
     let left: Vec<_> = ours.iter().filter(|it| it.exists()).collect();
     assert!(left.is_empty(), "{left:?}");
-}
-
-/// A task of root's takes its limits off.
-#[tokio::test]
-async fn the_next_has_the_limits_that_it_is_to_have() {
-    let mut world = World::with(|it| it.process.as_mut().expect("set").enable_cfs = false).await;
-    let containerizer = world.containerizer.clone();
-    let own = "/sys/fs/cgroup/memory$(grep :memory: /proc/self/cgroup | cut -d: -f3)";
-    let free = format!("echo -1 > {own}/memory.limit_in_bytes; true");
-    let free = world.spec(Kind::Process, "free", &free);
-    assert_eq!(world.run(&free).await.exit, Exit::Code(0));
-    let removed = containerizer.remove(&free.container_id).await;
-    removed.expect("remove");
-    let next = world.spec(Kind::Process, "held", "sleep 1000");
-    world.launch(&next).await;
-    let id = &next.container_id;
-    let usage = containerizer.statistics(id).await.expect("statistics");
-    assert_eq!(usage.mem_limit_bytes, Some(64 << 20));
-    containerizer.destroy(id).await.expect("destroy");
-    world.exited().await;
 }
 
 #[tokio::test]

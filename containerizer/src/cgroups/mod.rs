@@ -5,7 +5,6 @@
 //! what is mounted. The mount point is a setting, so tests use a directory of plain files.
 
 pub mod devices;
-pub(crate) mod spares;
 mod v1;
 mod v2;
 
@@ -144,7 +143,15 @@ impl Tree {
         }
     }
 
-    /// The agent ends: without containers nothing of it is left.
+    /// Returns the tree of another owner under the same root, if it exists. Creates nothing.
+    pub fn sibling(&self, owner: &str) -> Option<Tree> {
+        match self {
+            Tree::V1(tree) => tree.sibling(owner).map(Tree::V1),
+            Tree::V2(tree) => tree.sibling(owner).map(Tree::V2),
+        }
+    }
+
+    /// Removes the owner's directories, unless they still contain a container's cgroup.
     pub fn leave(&self) {
         let ours: Vec<PathBuf> = match self {
             Tree::V1(tree) => tree.folders().collect(),
@@ -204,6 +211,14 @@ impl Group {
         match self {
             Group::V1(group) => group.create(limits),
             Group::V2(group) => group.create(limits),
+        }
+    }
+
+    /// Returns whether the group exists in at least one hierarchy.
+    pub fn exists(&self) -> bool {
+        match self {
+            Group::V1(group) => group.folders().any(|it| it.is_dir()),
+            Group::V2(group) => group.folder().is_dir(),
         }
     }
 
@@ -306,26 +321,6 @@ impl Group {
                 // Gone already is as good as killed.
                 let _ = pidfd_send_signal(process, Signal::KILL);
             }
-        }
-    }
-
-    /// Makes it fit for another container; `false` when too much is left of the one that was in it.
-    fn renew(&self) -> bool {
-        match self {
-            Group::V1(group) => group.renew(),
-            // These keep their names.
-            Group::V2(_) => false,
-        }
-    }
-
-    /// Gives it to another container, whose name it takes, with the limits that it had before.
-    ///
-    /// # Errors
-    /// It is gone, in part perhaps, or of version 2.
-    fn hand_on(&self, to: &Group, limits: &Limits) -> Result<(), String> {
-        match (self, to) {
-            (Group::V1(group), Group::V1(to)) => group.hand_on(to, limits),
-            _ => Err("groups of version 2 keep their names".into()),
         }
     }
 

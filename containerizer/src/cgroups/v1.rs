@@ -3,20 +3,13 @@
 use super::{Limits, Usage, count_lines, field, read_number, read_short, write};
 use std::{
     fs, io,
-    os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd},
-        unix::fs::MetadataExt,
-    },
+    os::fd::{AsRawFd, FromRawFd, OwnedFd},
     path::{Path, PathBuf},
     time::Duration,
 };
 
 /// Controllers that we use, when they are there.
 const CONTROLLERS: [&str; 4] = ["cpu", "cpuacct", "memory", "pids"];
-
-/// Bytes that stay charged to a group behind a short task: files that it has read first, and what each processor took
-/// in advance for it. No task of the next container's size would notice them.
-const LEFT: u64 = 1 << 20;
 
 /// Length of the clock tick in which `cpuacct.stat` counts.
 const TICK: Duration = Duration::from_millis(10);
@@ -57,6 +50,16 @@ impl Tree {
             return Err(format!("no cgroup hierarchy below {}", hierarchy.display()));
         }
         Ok(Tree { folders })
+    }
+
+    pub(super) fn sibling(&self, owner: &str) -> Option<Tree> {
+        let folders: Vec<_> = self
+            .folders
+            .iter()
+            .map(|(controller, folder)| (*controller, folder.with_file_name(owner)))
+            .filter(|(_, folder)| folder.is_dir())
+            .collect();
+        (!folders.is_empty()).then_some(Tree { folders })
     }
 
     pub(super) fn group(&self, name: &str) -> Group {
@@ -118,10 +121,6 @@ impl Group {
             tepui_beneath::shared_folder(&folder)
                 .map_err(|error| format!("create {}: {error}", folder.display()))?;
         }
-        self.limit(limits)
-    }
-
-    fn limit(&self, limits: &Limits) -> Result<(), String> {
         if let Some(cpu) = self.folder_of("cpu") {
             if let Some(shares) = limits.cpu_shares {
                 write(cpu.join("cpu.shares"), shares)?;
@@ -157,44 +156,6 @@ impl Group {
             write(pids.join("pids.max"), most)?;
         }
         Ok(())
-    }
-
-    pub(super) fn renew(&self) -> bool {
-        // A group that a task made in its own is one more link to it.
-        let is_alone = |it: PathBuf| fs::metadata(it).is_ok_and(|it| it.nlink() == 2);
-        self.has_new_memory() && self.has_new_times() && self.folders().all(is_alone)
-    }
-
-    fn has_new_memory(&self) -> bool {
-        let Some(memory) = self.folder_of("memory") else {
-            return true;
-        };
-        let left = read_number(&memory.join("memory.usage_in_bytes"));
-        let control = read_short(&memory.join("memory.oom_control"));
-        let is_zero = |key| field(&control, key).is_none_or(|it| it == 0);
-        left.is_some_and(|it| it <= LEFT) && is_zero("oom_kill") && is_zero("oom_kill_disable")
-    }
-
-    /// Sets the processor time back. Where somebody has read `cpuacct.stat`, and before Linux 5.11 always, the kernel
-    /// goes on telling of what was there.
-    fn has_new_times(&self) -> bool {
-        let Some(cpuacct) = self.folder_of("cpuacct") else {
-            return true;
-        };
-        let is_set_back = fs::write(cpuacct.join("cpuacct.usage"), "0").is_ok();
-        let times = read_short(&cpuacct.join("cpuacct.stat"));
-        is_set_back
-            && ["user", "system"]
-                .iter()
-                .all(|it| field(&times, it) == Some(0))
-    }
-
-    pub(super) fn hand_on(&self, to: &Group, limits: &Limits) -> Result<(), String> {
-        for (from, to) in self.folders().zip(to.folders()) {
-            fs::rename(&from, to).map_err(|error| format!("rename {}: {error}", from.display()))?;
-        }
-        // A task of root's may have changed them.
-        to.limit(limits)
     }
 
     pub(super) fn oom_kills(&self) -> u64 {

@@ -62,6 +62,14 @@ impl Tree {
         })
     }
 
+    pub(super) fn sibling(&self, owner: &str) -> Option<Tree> {
+        let folder = self.folder.with_file_name(owner);
+        folder.is_dir().then(|| Tree {
+            folder,
+            controllers: self.controllers.clone(),
+        })
+    }
+
     pub(super) fn group(&self, name: &str) -> Group {
         Group {
             folder: self.folder.join(name),

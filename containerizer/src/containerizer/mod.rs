@@ -110,7 +110,8 @@ impl Containerizer {
                 unavailable.insert("process", "switched off by --containerizers".to_owned());
             }
             Some(settings) => {
-                match Launcher::new(settings, &config.owner, &places, config.logs).await {
+                let (owner, legacy_owner) = (&config.owner, config.legacy_owner.as_deref());
+                match Launcher::new(settings, owner, legacy_owner, &places, config.logs).await {
                     Ok(launcher) => process = Some(launcher),
                     Err(error) => {
                         unavailable.insert("process", error);

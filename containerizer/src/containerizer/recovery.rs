@@ -14,14 +14,14 @@ use crate::{
     spec::Kind,
 };
 use futures_util::{StreamExt, stream};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
 /// Containers that are looked for at the same time; more would only queue at the engine.
 const RECOVER_AT_ONCE: usize = 16;
 
 impl Containerizer {
     /// Finds the containers of an earlier life of this agent: attaches to those expected and
-    /// kills and removes everything else that carries our `owner`.
+    /// kills and removes everything else that carries our `owner` or `legacy_owner`.
     ///
     /// # Errors
     /// When the runtime directory cannot be read. An engine that does not answer is waited
@@ -50,6 +50,7 @@ impl Containerizer {
                     let _ = process.cleanup(&id).await;
                 }
             }
+            process.remove_empty_legacy_tree();
         }
         if inner.removes_orphans(Kind::Docker) {
             let kept: BTreeSet<String> = expected.iter().cloned().collect();
@@ -235,13 +236,17 @@ impl Inner {
 
     async fn remove_docker_orphans(&self, expected: BTreeSet<String>) {
         let Some(engine) = &self.docker else { return };
-        let found = loop {
-            match engine.list().await {
-                Ok(found) => break found,
-                Err(error) => tracing::debug!(%error, "list containers"),
-            }
-            tokio::time::sleep(Duration::from_secs(5)).await;
-        };
+        let mut found = Vec::new();
+        // One request per owner: the engine combines label filters with AND.
+        for owner in iter::once(&self.config.owner).chain(&self.config.legacy_owner) {
+            found.extend(loop {
+                match engine.list(owner).await {
+                    Ok(found) => break found,
+                    Err(error) => tracing::debug!(%error, "list containers"),
+                }
+                tokio::time::sleep(Duration::from_secs(5)).await;
+            });
+        }
         for id in found {
             // Launched meanwhile is no orphan.
             if expected.contains(&id) || lock(&self.containers).contains_key(&id) {

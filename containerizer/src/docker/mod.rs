@@ -682,13 +682,13 @@ impl Engine {
         }
     }
 
-    /// Ids of all containers of ours on the engine.
-    pub async fn list(&self) -> Result<Vec<String>, EngineError> {
+    /// Returns the ids of all containers that are labelled with this owner.
+    pub async fn list(&self, owner: &str) -> Result<Vec<String>, EngineError> {
         let options = ListContainersOptions {
             all: true,
             filters: Some(HashMap::from([(
                 "label".into(),
-                vec![format!("{OWNER_LABEL}={}", self.owner)],
+                vec![format!("{OWNER_LABEL}={owner}")],
             )])),
             ..ListContainersOptions::default()
         };

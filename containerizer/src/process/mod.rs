@@ -12,7 +12,7 @@ pub(crate) mod strays;
 mod volumes;
 
 use crate::{
-    cgroups::{self, Group, Limits, Tree, Usage, devices::Fence, spares::Spares},
+    cgroups::{self, Group, Limits, Tree, Usage, devices::Fence},
     config::{LogBounds, ProcessConfig},
     event::{Exit, FailureClass, Limitation, Started, Termination},
     places::Places,
@@ -65,7 +65,9 @@ pub(crate) struct Launcher {
     config: ProcessConfig,
     starter: Starter,
     /// The cgroups; none without limits.
-    spares: Option<Spares>,
+    tree: Option<Tree>,
+    /// Cgroups under the legacy owner, if any exist. New containers are never placed there.
+    legacy_tree: Option<Tree>,
     /// Why there is no tree where one was wanted.
     unlimited: Option<String>,
     /// Around tasks that are not root's: root can leave any.
@@ -80,6 +82,7 @@ impl Launcher {
     pub async fn new(
         config: &ProcessConfig,
         owner: &str,
+        legacy_owner: Option<&str>,
         places: &Places,
         logs: LogBounds,
     ) -> Result<Launcher, String> {
@@ -105,10 +108,12 @@ impl Launcher {
             Ok(fence) => (fence, None),
             Err(error) => (None, Some(error)),
         };
+        let legacy_tree = tree.as_ref().and_then(|it| it.sibling(legacy_owner?));
         let launcher = Launcher {
             config: config.clone(),
             starter: Starter::new(&config.shim, places),
-            spares: tree.map(Spares::new),
+            tree,
+            legacy_tree,
             unlimited,
             fence,
             pid_namespace: offers("pid"),
@@ -152,7 +157,7 @@ impl Launcher {
             );
         }
         tracing::info!(
-            cgroups = self.tree().map(Tree::describe),
+            cgroups = self.tree.as_ref().map(Tree::describe),
             pid_namespace = self.pid_namespace,
             mount_namespace = self.mount_namespace,
             "process containerizer ready"
@@ -167,15 +172,16 @@ impl Launcher {
     /// Whether tasks are held to the processors that they asked for; `None` when they cannot be
     /// held to any number.
     pub fn limits_cpus(&self) -> Option<bool> {
-        self.tree().map(|_| self.config.enable_cfs)
+        self.tree.as_ref().map(|_| self.config.enable_cfs)
     }
 
-    fn tree(&self) -> Option<&Tree> {
-        self.spares.as_ref().map(Spares::tree)
+    fn trees(&self) -> impl Iterator<Item = &Tree> {
+        self.tree.iter().chain(&self.legacy_tree)
     }
 
+    /// Returns the existing cgroup of a container, under the current or the legacy owner.
     fn group(&self, id: &str) -> Option<Group> {
-        self.tree().map(|it| it.group(id))
+        self.trees().map(|it| it.group(id)).find(Group::exists)
     }
 
     /// Makes the cgroup and starts the shim.
@@ -185,12 +191,11 @@ impl Launcher {
         folder: &Folder,
         user: Option<&User>,
     ) -> Result<Shim, Failure> {
-        let group = self.group(&spec.container_id);
+        let group = self.tree.as_ref().map(|it| it.group(&spec.container_id));
         let is_init = self.has_own_pids(spec);
         let content = async {
-            if let (Some(group), Some(spares)) = (&group, &self.spares) {
-                let made = spares.make(&spec.container_id, &self.limits(&spec.amounts), is_init);
-                made.map_err(|error| {
+            if let Some(group) = &group {
+                group.create(&self.limits(&spec.amounts)).map_err(|error| {
                     Failure::runtime(format!("Failed to set up the container's cgroup: {error}"))
                 })?;
                 if let Some(fence) = self.fence_of(user) {
@@ -200,12 +205,7 @@ impl Launcher {
             }
             self.shim_spec(spec, user, group.as_ref()).await
         };
-        let started = Shim::start(&self.starter, folder, is_init, content, group.clone()).await;
-        if let (Err(_), Some(spares)) = (&started, &self.spares) {
-            // What a disk holds up may come into the group yet.
-            spares.forget(&spec.container_id);
-        }
-        started
+        Shim::start(&self.starter, folder, is_init, content, group.clone()).await
     }
 
     fn has_own_pids(&self, spec: &ContainerSpec) -> bool {
@@ -236,9 +236,6 @@ impl Launcher {
         let Some(group) = self.group(id) else {
             return Ok(());
         };
-        if let Some(spares) = &self.spares {
-            spares.forget(id);
-        }
         let mut limits = self.limits(amounts);
         let before = group.usage().memory_limit;
         if limits
@@ -321,33 +318,35 @@ impl Launcher {
     /// Kills and removes what is left of a container: processes, cgroup. May run twice. The
     /// shim must have ended.
     pub async fn cleanup(&self, id: &str) -> Result<(), String> {
-        let Some(group) = self.group(id) else {
-            return Ok(());
-        };
-        if self.spares.as_ref().is_some_and(|it| it.keep(id)) {
-            return Ok(());
+        for tree in self.trees() {
+            remove_group(&tree.group(id))
+                .await
+                .map_err(|error| format!("remove the cgroup of container {id}: {error}"))?;
         }
-        remove_group(&group)
-            .await
-            .map_err(|error| format!("remove the cgroup of container {id}: {error}"))
+        self.remove_empty_legacy_tree();
+        Ok(())
     }
 
-    /// The agent ends: what waits for more containers goes.
-    pub fn leave(&self) {
-        if let Some(spares) = &self.spares {
-            spares.clear();
+    /// Removes the legacy owner's directories once its last container is gone.
+    pub fn remove_empty_legacy_tree(&self) {
+        if let Some(tree) = &self.legacy_tree {
+            tree.leave();
         }
+    }
+
+    /// Removes the agent's own cgroups at shutdown, unless tasks still run in them.
+    pub fn leave(&self) {
         if let Some(fence) = &self.fence {
             fence.leave();
         }
-        if let Some(tree) = self.tree() {
+        if let Some(tree) = &self.tree {
             tree.leave();
         }
     }
 
     /// Names of containers that have a cgroup.
     pub fn groups(&self) -> Vec<String> {
-        self.tree().map(Tree::list).unwrap_or_default()
+        self.trees().flat_map(Tree::list).collect()
     }
 
     pub fn usage(&self, id: &str, task: i32) -> Usage {
