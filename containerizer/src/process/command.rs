@@ -8,13 +8,13 @@ use crate::{
 use std::sync::LazyLock;
 use tepui_model::wire;
 
-/// Words that mean something to `dash` itself, but for `true` and `false`: the programs of these names do the same.
+/// Builtins and reserved words of `dash`.
 const OF_SHELL: &[&str] = &[
     ".", ":", "alias", "bg", "break", "case", "cd", "chdir", "command", "continue", "do", "done",
-    "echo", "elif", "else", "esac", "eval", "exec", "exit", "export", "fc", "fg", "fi", "for",
-    "getopts", "hash", "if", "in", "jobs", "kill", "local", "printf", "pwd", "read", "readonly",
-    "return", "set", "shift", "test", "then", "times", "trap", "type", "ulimit", "umask",
-    "unalias", "unset", "until", "wait", "while",
+    "echo", "elif", "else", "esac", "eval", "exec", "exit", "export", "false", "fc", "fg", "fi",
+    "for", "getopts", "hash", "if", "in", "jobs", "kill", "local", "printf", "pwd", "read",
+    "readonly", "return", "set", "shift", "test", "then", "times", "trap", "true", "type",
+    "ulimit", "umask", "unalias", "unset", "until", "wait", "while",
 ];
 
 /// The machine's shell. What others tell the programs that they start is different (`SHLVL`, `_`).
@@ -148,7 +148,8 @@ mod tests {
                 Some(vec!["/opt/a/run", "--port=80", "-x"]),
             ),
             ("", None),
-            ("true", Some(vec!["true"])),
+            ("true", None),
+            ("false", None),
             (": true", None),
             ("exec sleep 1", None),
             ("A=1 env", None),
