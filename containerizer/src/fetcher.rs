@@ -137,8 +137,10 @@ async fn one(
             .set_permissions(mode)
             .map_err(|error| error.to_string());
     }
-    if let (true, Some(format)) = (uri.extract.unwrap_or(true), Format::of(&name)) {
-        let (destination, user, archive) = (sandbox.to_owned(), user.cloned(), name.clone());
+    if let (true, Some((archive, format))) =
+        (uri.extract.unwrap_or(true), archive_format(uri, &name))
+    {
+        let (destination, user, archive) = (sandbox.to_owned(), user.cloned(), archive.to_owned());
         let (max_bytes, max_entries) = (bounds.extracted_bytes, bounds.extracted_entries);
         let cancelled = cancelled.clone();
         // Never closed. The thread has the place: nobody can end it.
@@ -234,9 +236,9 @@ fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String>
     }
 }
 
-/// Name in the sandbox: `output_file`, else what stands behind the last `/` of the URI, query
-/// and all, as Mesos has it: `http://host/get?file=app.tgz` becomes `get?file=app.tgz`, which is
-/// unpacked, and `http://host/app.tgz?version=1` is not.
+/// Returns the file name in the sandbox: `output_file`, or else everything after the URI's last `/`,
+/// including the query, as in Mesos. If the query makes that unusable (signed URLs are often too
+/// long), the last segment of the URL's path is used.
 fn file_name(uri: &Uri) -> Result<String, String> {
     let value = &uri.value;
     if value.contains(['\\', '\'', '\0']) {
@@ -257,7 +259,12 @@ fn file_name(uri: &Uri) -> Result<String, String> {
         None => value.trim_end_matches('/'),
     };
     let name = path.rsplit('/').next().unwrap_or_default();
-    if name.is_empty() || name == "." || name == ".." {
+    let is_special = |name: &str| matches!(name, "" | "." | "..");
+    let name = match is_special(name) || name.len() > LONGEST_NAME {
+        true => last_path_segment(value).unwrap_or(name),
+        false => name,
+    };
+    if is_special(name) {
         return Err("it must end in a file's name, or output_file must be given".into());
     }
     if name.len() > LONGEST_NAME {
@@ -266,6 +273,25 @@ fn file_name(uri: &Uri) -> Result<String, String> {
         ));
     }
     Ok(name.to_owned())
+}
+
+/// Returns the last segment of a URL's path, without query and fragment, unless it is empty.
+fn last_path_segment(value: &str) -> Option<&str> {
+    let (_, rest) = value.split_once("://")?;
+    let (_, segment) = rest.split(['?', '#']).next()?.rsplit_once('/')?;
+    Some(segment).filter(|it| !it.is_empty())
+}
+
+/// Returns the format to unpack, and the name that indicates it: the file name in the sandbox
+/// (`get?file=app.tgz`) or the URL's path (`app.tgz?op=OPEN`). `output_file` overrides the path.
+fn archive_format<'a>(uri: &'a Uri, file_name: &'a str) -> Option<(&'a str, Format)> {
+    let is_renamed = uri.output_file.as_ref().is_some_and(|it| !it.is_empty());
+    let segment = last_path_segment(&uri.value).filter(|_| !is_renamed);
+    [Some(file_name), segment]
+        .into_iter()
+        .flatten()
+        .filter_map(|name| Some((name, Format::of(name)?)))
+        .min_by_key(|(_, format)| *format != Format::Archive)
 }
 
 /// The client of all downloads; connections are worth sharing, cookies there are none.
@@ -405,13 +431,18 @@ mod tests {
             ("http://h/a.tgz?from=/x/y.zip", "y.zip"),
             ("http://h/a.tgz?v=1#z", "a.tgz?v=1#z"),
             ("http://h/my%20app.tgz", "my%20app.tgz"),
+            ("http://h/a.tgz?from=/x/", "a.tgz"),
+            (
+                &format!("http://h/a.tgz?signature={}", "x".repeat(255)),
+                "a.tgz",
+            ),
             ("/a/b", "b"),
             ("/a/b/", "b"),
             ("file:///a/b", "b"),
         ] {
             assert_eq!(file_name(&uri(value)).as_deref(), Ok(name));
         }
-        let long = format!("http://h/a?{}", "x".repeat(255));
+        let long = format!("http://h/a{}", "x".repeat(255));
         for value in [
             "http://h",
             "http://h/",
@@ -429,6 +460,32 @@ mod tests {
             };
             assert!(file_name(&it).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn the_path_or_the_file_name_indicates_an_archive() {
+        use Format::{Archive, Compressed};
+        for (value, expected) in [
+            (
+                "http://h/a.tgz?op=OPEN&user=a/b.c",
+                Some(("a.tgz", Archive)),
+            ),
+            ("http://h/a.zip#part", Some(("a.zip", Archive))),
+            ("http://h/a.tgz?from=/b.gz", Some(("a.tgz", Archive))),
+            ("http://h/get?file=a.tgz", Some(("get?file=a.tgz", Archive))),
+            ("http://h/data.gz?v=1", Some(("data.gz", Compressed))),
+            ("http://h/a.tgz/readme?v=1", None),
+            ("http://example.zip/?v=1", None),
+        ] {
+            let uri = uri(value);
+            let name = file_name(&uri).expect(value);
+            assert_eq!(archive_format(&uri, &name), expected, "{value}");
+        }
+        let renamed = Uri {
+            output_file: Some("a.bin".into()),
+            ..uri("http://h/a.tgz")
+        };
+        assert_eq!(archive_format(&renamed, "a.bin"), None);
     }
 
     #[tokio::test]

@@ -75,8 +75,8 @@ async fn archives_behind_redirects_and_executables_belong_to_the_user() {
     }
 }
 
-/// Mesos takes what stands behind the last slash for the name, query and all, and unpacks by
-/// the name's end.
+/// The file name includes the query, as in Mesos. The file is unpacked if either that name or the
+/// URL's path ends like an archive.
 #[tokio::test]
 async fn queries_belong_to_the_name() {
     let server = serve().await;
@@ -94,7 +94,12 @@ async fn queries_belong_to_the_name() {
         (
             "middle",
             named("/a/tools.tgz?x=1", None),
-            "stderr stdout tools.tgz?x=1",
+            "bin stderr stdout tools.tgz?x=1",
+        ),
+        (
+            "webhdfs",
+            named("/a/tools.tgz?op=OPEN&user=a/b.c", None),
+            "b.c bin stderr stdout",
         ),
         (
             "slash",
