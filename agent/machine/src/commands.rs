@@ -122,7 +122,6 @@ impl Machine {
             resources: run.resources.clone(),
             health_check_type: run.health_check_type,
             wall_launched: self.wall.as_secs(),
-            without_starting: run.without_starting,
             ..Default::default()
         }
     }
@@ -223,12 +222,11 @@ impl Machine {
             && self.user_of(key).is_some_and(|it| self.users.contains(it))
     }
 
-    /// Says that a task starts, once. Frameworks that have much to read are spared that: before Mesos 1.5 nobody was
-    /// told, and custom executors need not say it.
+    /// Sends TASK_STARTING, unless it was sent already.
     pub(crate) fn say_starting(&mut self, key: &TaskKey) {
         let task = self.knowledge.tasks.get(key);
         let is_said = |it: &Task| it.progress.state == TaskState::TaskStarting as i32;
-        if task.is_some_and(|it| !it.launched.without_starting && !is_said(it)) {
+        if task.is_some_and(|it| !is_said(it)) {
             let starting = self.executor_status(key, TaskState::TaskStarting);
             self.update(key, starting);
         }

@@ -75,21 +75,6 @@ impl Machine {
         })
     }
 
-    /// Whether an input says that the container of a task has started or ended whose framework had much to read when it
-    /// launched that task.
-    pub(crate) fn is_unhurried(&self, input: &Input) -> bool {
-        let Input::Container {
-            container_id,
-            event: ContainerEvent::Started { .. } | ContainerEvent::Exited(_),
-        } = input
-        else {
-            return false;
-        };
-        let key = self.knowledge.task_in(container_id);
-        let task = key.and_then(|it| self.knowledge.tasks.get(&it));
-        task.is_some_and(|it| it.launched.without_starting)
-    }
-
     pub(crate) fn container_event(&mut self, container_id: &str, event: ContainerEvent) {
         if let Some(key) = self.knowledge.custom_in(container_id) {
             self.executor_event(&key, event);

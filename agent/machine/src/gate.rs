@@ -23,10 +23,6 @@ use tepui_model::{
 /// How long records that nobody waits for are held for others, to share their sync.
 const COMPANY: Duration = Duration::from_millis(20);
 
-/// The same for the start and the end of a task whose framework had much to read when it launched it. If it still has,
-/// it would not look at them before 20 ms are over; if the task has run for long, this is nothing beside that.
-const UNHURRIED: Duration = Duration::from_millis(10);
-
 /// Between two tries of what the disk has refused.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -188,7 +184,6 @@ impl Gate {
         wall: WallTime,
         input: input::Input,
     ) -> Vec<(LinkId, link::AgentMessage)> {
-        let is_unhurried = self.machine.is_unhurried(&input);
         let mut said = self.machine.step(now, wall, input);
         let mut pongs = Vec::new();
         if self.refused.is_some() {
@@ -200,15 +195,12 @@ impl Gate {
             said.leave.executors.retain(|(_, it)| !is_message(it));
             (pongs, said.leave.send) = send.into_iter().partition(is_pong);
         }
-        self.hold(now, said, is_unhurried);
+        self.hold(now, said);
         pongs
     }
 
-    fn hold(&mut self, now: Instant, said: output::Output, is_unhurried: bool) {
-        let until = match is_quiet(&said) {
-            true => Some(now + COMPANY),
-            false => is_unhurried.then(|| now + UNHURRIED),
-        };
+    fn hold(&mut self, now: Instant, said: output::Output) {
+        let until = is_quiet(&said).then(|| now + COMPANY);
         self.quiet_until = match self.held.is_empty() {
             true => until.filter(|_| !said.records.is_empty()),
             false => self

@@ -91,13 +91,7 @@ impl World {
 
     /// A command to run a task.
     fn run(&mut self, sequence: u64) -> String {
-        self.run_for(sequence, false)
-    }
-
-    /// The same for a framework that has much to read, or has not.
-    fn run_for(&mut self, sequence: u64, without_starting: bool) -> String {
         let run = log::RunTask {
-            without_starting,
             framework_id: "f".into(),
             task_id: format!("t{sequence}"),
             container_id: format!("c{sequence}"),
@@ -184,32 +178,6 @@ fn nothing_leaves_before_it_is_written() {
     assert_eq!(said(&output), "done 1, pong, container");
     assert_eq!(written(&output), 1);
     assert_eq!(said(&world.step(DONE)), "done 2, container");
-}
-
-#[test]
-fn news_for_who_has_much_to_read_share_a_sync() {
-    let mut world = World::new(1000);
-    for sequence in 1..=3 {
-        world.run_for(sequence, true);
-    }
-    world.run(4);
-    assert!(world.flushed().is_some());
-    let due = world.now + Duration::from_millis(10);
-    for sequence in [1, 2] {
-        world.started(sequence);
-        assert_eq!(world.flushed(), None);
-        assert_eq!(world.gate.next_deadline(), Some(due));
-        world.now = world.now + Duration::from_millis(5);
-    }
-    assert_eq!(world.flushed().as_deref(), Some("update, update"));
-    // Nobody else waits for them.
-    world.started(3);
-    world.started(4);
-    assert!(
-        world
-            .flushed()
-            .is_some_and(|it| it.starts_with("update, update"))
-    );
 }
 
 #[test]

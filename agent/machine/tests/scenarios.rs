@@ -245,8 +245,8 @@ impl World {
                     ..Default::default()
                 })))
             }
-            // Its framework has much to read.
-            "run-quietly" => {
+            // As a master of release 343276d sends it for a lagging framework.
+            "run-without-starting" => {
                 let run = log::RunTask {
                     without_starting: true,
                     ..run_task(words[2])

@@ -106,12 +106,6 @@ impl Frameworks {
         session.is_some_and(|it| it.lag.is_behind(now))
     }
 
-    /// Whether it is behind, and not with a few updates alone.
-    pub(crate) fn has_much_to_read(&self, framework_id: &str, now: Instant) -> bool {
-        let session = self.sessions.get(framework_id);
-        session.is_some_and(|it| it.lag.has_much_to_read(now))
-    }
-
     /// Every connected framework, in order of its id.
     pub(crate) fn connected(&self) -> impl Iterator<Item = &FrameworkId> {
         self.sessions.keys()

@@ -13,9 +13,6 @@ use tepui_model::time::Instant;
 /// this account, or a framework would stay behind because it once was.
 const BEHIND: Duration = Duration::from_millis(20);
 
-/// Updates that wait for their acknowledgements: with so many a framework works through them, and is not just slow.
-const MUCH: u32 = 8;
-
 /// How long a measurement counts, and how long an acknowledgement is waited for: many never come.
 const MEMORY: Duration = Duration::from_millis(500);
 
@@ -26,8 +23,6 @@ pub(crate) struct Lag {
     watched: Option<Watched>,
     // When one was last acknowledged, and how long that had taken; nothing when there was no more to read.
     last: Option<(Instant, Duration)>,
-    // Updates that wait, at most one of each task; one that came again counts twice until all are read.
-    unread: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -41,7 +36,6 @@ struct Watched {
 impl Lag {
     /// The framework is told of an update with this uuid.
     pub(crate) fn told(&mut self, uuid: &Bytes, now: Instant) {
-        self.unread = self.unread.saturating_add(1);
         match &mut self.watched {
             Some(it) if is_fresh(it.told, now) => it.is_followed = true,
             watched => {
@@ -56,11 +50,7 @@ impl Lag {
 
     /// The framework acknowledges it.
     pub(crate) fn acknowledged(&mut self, uuid: &Bytes, now: Instant) {
-        self.unread = self.unread.saturating_sub(1);
         if let Some(it) = self.watched.take_if(|it| it.uuid == *uuid) {
-            if !it.is_followed {
-                self.unread = 0;
-            }
             self.last = it.is_followed.then(|| (now, now.saturating_since(it.told)));
         }
     }
@@ -72,11 +62,6 @@ impl Lag {
         let watched = watched.filter(|it| it.is_followed && is_fresh(it.told, now));
         let takes = watched.map(|it| now.saturating_since(it.told));
         took.max(takes).is_some_and(|it| it >= BEHIND)
-    }
-
-    /// Whether it is behind with many updates.
-    pub(crate) fn has_much_to_read(&self, now: Instant) -> bool {
-        self.unread >= MUCH && self.is_behind(now)
     }
 }
 
@@ -119,19 +104,6 @@ mod tests {
         lag.told(&uuid(3), at(40));
         lag.acknowledged(&uuid(3), at(41));
         assert!(!lag.is_behind(at(41)), "it has caught up");
-    }
-
-    #[test]
-    fn who_is_behind_with_many_has_much_to_read() {
-        let mut lag = Lag::default();
-        for number in 0..7 {
-            lag.told(&uuid(number), at(0));
-        }
-        assert!(lag.is_behind(at(30)) && !lag.has_much_to_read(at(30)));
-        lag.told(&uuid(7), at(30));
-        assert!(!lag.has_much_to_read(at(19)) && lag.has_much_to_read(at(30)));
-        lag.acknowledged(&uuid(5), at(31));
-        assert!(lag.is_behind(at(31)) && !lag.has_much_to_read(at(31)));
     }
 
     #[test]

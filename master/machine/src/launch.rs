@@ -401,7 +401,6 @@ impl Machine {
             health_check_type: task.inferred_health_check().map_or(0, |kind| kind as i32),
             task_id: task.task_id.as_str().to_owned(),
             executor_runs,
-            // Told when it is sent, too: it is of that moment.
             without_starting: false,
         }
     }
