@@ -47,6 +47,8 @@ pub use id::{
 pub use resources::{Quantities, Resource, Resources, Scalar};
 pub use role::Role;
 
+/// Descriptors of all protobuf messages.
+pub use tepui_proto::descriptor;
 /// The Mesos v1 messages.
 pub use tepui_proto::mesos::v1 as wire;
 /// The fields of any message, read where they lie.

@@ -22,7 +22,7 @@ use crate::{
     agent::Agent,
     command::Command,
     encoded::{self, EncodedEntry, Launch, Named, Routine, Update},
-    state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION},
+    state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION, VERSION},
     task::{Status, Task},
 };
 
@@ -44,12 +44,20 @@ pub enum ApplyError {
         /// The newest one that this release knows.
         supported: u64,
     },
+    /// The leader tried to write an operation that the cluster version does not permit.
+    #[error("{operation} is not enabled at cluster version {version}; run `tepui master upgrade`")]
+    NotEnabled {
+        /// Its protobuf name.
+        operation: String,
+        /// The current cluster version.
+        version: u64,
+    },
     /// The bytes of an entry are no entry.
     #[error("log entry cannot be decoded")]
     Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// This replica's rows are not the leader's.
     #[error(
-        "state differs from the leader's: hash {found:016x} where the log says {expected:016x}; this replica's rows must be replaced by another's"
+        "state differs from the leader's: hash {found:016x} where the log says {expected:016x}"
     )]
     Diverged {
         /// The hash in the entry.
@@ -151,11 +159,23 @@ impl ClusterState {
         Ok(())
     }
 
-    /// [`ClusterState::apply`] for who decides: the operation is also appended to the bytes of a `tepui.log.v1.Entry`.
+    /// [`ClusterState::apply`] on the leader. Clears the fields of `operation` that are newer than the
+    /// cluster version, applies it, and appends it to the bytes of a `tepui.log.v1.Entry`.
     ///
     /// # Errors
-    /// As there.
+    /// As for `apply`, and [`ApplyError::NotEnabled`], in which case nothing has changed.
     pub fn record(
+        &mut self,
+        operation: &mut log::Operation,
+        entry: &mut Vec<u8>,
+    ) -> Result<(), ApplyError> {
+        if self.cluster_version() < VERSION {
+            self.clear_newer_fields(operation)?;
+        }
+        self.encode_and_apply(operation, entry)
+    }
+
+    fn encode_and_apply(
         &mut self,
         operation: &log::Operation,
         entry: &mut Vec<u8>,
@@ -256,7 +276,7 @@ impl ClusterState {
             | Kind::UpdateTask(_)
             | Kind::AcknowledgeTask(_)
             | Kind::RemoveTask(_)
-            | Kind::ConfirmCommands(_) => self.record(operation, &mut Vec::new())?,
+            | Kind::ConfirmCommands(_) => self.encode_and_apply(operation, &mut Vec::new())?,
             Kind::KillTask(it) => self.kill_task(it)?,
             Kind::RemoveExecutor(it) => self.take_executor(
                 &framework(&it.framework_id),

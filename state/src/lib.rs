@@ -13,6 +13,7 @@
 //! # Invariants
 //! - `apply` reads no clock, disk or random number, decides nothing and checks nothing:
 //!   same state, same operation, same result, on every replica of every release.
+//! - A leader writes no field or operation that is newer than the cluster version.
 //! - Cascades follow keys alone: removing a framework is one operation of a few bytes.
 //! - Every row changed by an operation is named by it or hangs by key on one that is.
 //! - The hash is that of the set of rows, whatever history led to it.
@@ -29,6 +30,7 @@ mod changes;
 mod check;
 mod command;
 mod encoded;
+mod field_versions;
 mod key;
 mod ledger;
 mod load;

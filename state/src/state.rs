@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The newest version of the log and the rows that this release knows. It rises with every
-/// release that adds operations or changes what one does.
+/// release that adds a field or an operation (see `field_versions.txt`), or changes what one does.
 pub const VERSION: u64 = 2;
 /// From this version on a ring of completed tasks is bounded by [`MAX_COMPLETED_TASK_BYTES`], too.
 pub(crate) const COMPLETED_BYTES_VERSION: u64 = 2;

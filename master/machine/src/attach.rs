@@ -166,6 +166,7 @@ impl Machine {
                 .as_ref()
                 .is_none_or(|row| row.last_command < commands_done);
         let changed = is_ahead
+            || self.gets_owner(&agent_id, registration.principal.as_ref())
             || known
                 .as_ref()
                 .is_none_or(|row| differs(row, &registration, &total));
@@ -390,9 +391,5 @@ fn differs(row: &Agent, registration: &Registration, total: &Resources) -> bool 
         || row.boot_id != register.boot_id
         || row.resource_version_uuid != register.resource_version_uuid
         || row.state() != log::AgentState::Admitted
-        || registration
-            .principal
-            .as_ref()
-            .is_some_and(|it| it.as_str() != row.principal)
         || !row.resources().is_equivalent(total)
 }

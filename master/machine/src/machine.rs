@@ -393,12 +393,11 @@ impl Machine {
 
     /// Decides a fact: applies it and hands it to the log.
     pub(crate) fn log(&mut self, kind: Kind) {
-        let operation = log::Operation { kind: Some(kind) };
-        let applied = self.state.record(&operation, &mut self.out.encoded);
-        debug_assert!(
-            applied.is_ok(),
-            "the state does not know an operation of its own release"
-        );
+        let mut operation = log::Operation { kind: Some(kind) };
+        if let Err(error) = self.state.record(&mut operation, &mut self.out.encoded) {
+            // The panic discards the step, so no client is told of a change that is not in the log.
+            panic!("cannot log an operation: {error}");
+        }
         self.out.log.push(operation);
     }
 
@@ -420,11 +419,6 @@ impl Machine {
     /// Whether the framework has other things to do than to wait for the next word.
     pub(crate) fn is_behind(&self, framework_id: &str) -> bool {
         self.frameworks.is_behind(framework_id, self.now)
-    }
-
-    /// Whether it is behind, and not with a few updates alone.
-    pub(crate) fn has_much_to_read(&self, framework_id: &str) -> bool {
-        self.frameworks.has_much_to_read(framework_id, self.now)
     }
 
     /// The same of whoever reads there.
@@ -472,8 +466,7 @@ impl Machine {
         true
     }
 
-    /// A command to run tasks names their framework; its agent is to know who that is, and whether it has time for more than
-    /// the most important updates.
+    /// Adds the `FrameworkInfo` to a launch command. The log omits it, to avoid one copy per task.
     fn introduce(&self, mut command: log::Command) -> log::Command {
         use log::command::Kind;
         let run = match &mut command.kind {
@@ -481,12 +474,10 @@ impl Machine {
             Some(Kind::RunTaskGroup(group)) => group.tasks.first_mut(),
             _ => None,
         };
-        if let Some(run) = run {
-            if let Some(row) = self.state.framework_named(&run.framework_id) {
-                run.framework_info_payload = row.info_payload.clone();
-            }
-            let is_alone = run.executor_info_payload.is_empty();
-            run.without_starting = is_alone && self.has_much_to_read(&run.framework_id);
+        if let Some(run) = run
+            && let Some(row) = self.state.framework_named(&run.framework_id)
+        {
+            run.framework_info_payload = row.info_payload.clone();
         }
         command
     }

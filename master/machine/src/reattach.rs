@@ -65,11 +65,13 @@ impl Machine {
         term == 0 || term == self.state.cluster().term
     }
 
-    /// It registered before agents had to authenticate: the account that comes now is written down
-    /// with a registration.
-    fn gets_owner(&self, agent_id: &AgentId, principal: Option<&Principal>) -> bool {
+    /// Returns whether the agent's principal is still to be stored, which takes a full registration.
+    /// It is missing if the agent registered without authentication or at cluster version 1.
+    pub(crate) fn gets_owner(&self, agent_id: &AgentId, principal: Option<&Principal>) -> bool {
         let row = self.state.agent(agent_id);
-        principal.is_some() && row.is_some_and(|it| it.principal.is_empty())
+        principal.is_some()
+            && row.is_some_and(|it| it.principal.is_empty())
+            && self.state.can_write("tepui.log.v1.Agent", "principal")
     }
 
     fn attach_unchanged(&mut self, connection: ConnectionId, agent_id: &AgentId) {

@@ -204,11 +204,11 @@ fn command(command: &log::Command) -> String {
     use log::command::Kind;
     let text = match &command.kind {
         Some(Kind::RunTask(it)) => {
-            let without = match it.without_starting {
-                true => " without TASK_STARTING",
-                false => "",
-            };
-            format!("RunTask {}/{}{without}", it.framework_id, it.task_id)
+            assert!(
+                !it.without_starting,
+                "older agents would skip TASK_STARTING"
+            );
+            format!("RunTask {}/{}", it.framework_id, it.task_id)
         }
         Some(Kind::RunTaskGroup(it)) => format!(
             "RunTaskGroup {} {:?}",

@@ -102,6 +102,10 @@ pub fn uuid(number: &str) -> bytes::Bytes {
 }
 
 pub fn configure(world: &mut World, words: &Words<'_>) {
+    // The newest cluster version that the leader's release knows.
+    if let Some(version) = words.number("supports") {
+        world.replica = world.replica.clone().supporting(version);
+    }
     let config = &mut world.config;
     if let Some(seconds) = words.number("offer_timeout") {
         config.offer_timeout = Some(Duration::from_secs(seconds));

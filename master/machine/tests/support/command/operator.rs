@@ -29,6 +29,9 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
             framework_id: words.get("framework").map(Into::into),
             role: words.get("role").map(Into::into),
         },
+        "upgrade" => OperatorRequest::RaiseClusterVersion {
+            version: words.plain(2).parse().expect("a version"),
+        },
         "gone" => OperatorRequest::MarkAgentGone {
             agent_id: agent_id(),
         },
