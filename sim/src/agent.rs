@@ -338,6 +338,7 @@ impl Agent {
         self.room = 0;
         self.reserve = Reserve::Gone;
         self.executors = Executors::default();
+        core.checkers.commands.wiped(self.number);
         core.checkers.tasks.wiped(self.number);
         core.checkers.volumes.wiped(self.number);
     }
@@ -345,6 +346,8 @@ impl Agent {
     fn append(&mut self, core: &mut Core, records: &[link::Record]) {
         for record in records {
             core.checkers.recorded(self.number, record);
+            let verdict = core.checkers.commands.recorded(self.number, record);
+            core.judge("commands", verdict);
             let bytes = Bytes::from(record.encode_to_vec());
             core.trace.bytes(&bytes);
             self.records.push(bytes);

@@ -104,9 +104,21 @@ impl Event {
     }
 }
 
+/// Orders events that are due at the same instant. A frame that a fault has held up was sent before
+/// any frame of its connection that is further from the receiver, and must not be overtaken by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// Reached a process while it was paused.
+    PausedBacklog,
+    /// Was held up by a partition.
+    StalledFrame,
+    Normal,
+}
+
 #[derive(Debug)]
 struct Queued {
     due: u64,
+    priority: Priority,
     sequence: u64,
     event: Event,
 }
@@ -123,9 +135,9 @@ impl PartialOrd for Queued {
     }
 }
 impl Ord for Queued {
-    // The heap gives out its greatest: the earliest event, and of equals the one made first.
+    // The heap gives out its greatest: the earliest event, then by priority, then the one made first.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.due, other.sequence).cmp(&(self.due, self.sequence))
+        (other.due, other.priority, other.sequence).cmp(&(self.due, self.priority, self.sequence))
     }
 }
 
@@ -250,9 +262,14 @@ impl Core {
 
     /// Something will happen at a time.
     pub fn at(&mut self, due: u64, event: Event) {
+        self.enqueue(due, Priority::Normal, event);
+    }
+
+    fn enqueue(&mut self, due: u64, priority: Priority, event: Event) {
         self.sequence += 1;
         self.queue.push(Queued {
             due: due.max(self.now),
+            priority,
             sequence: self.sequence,
             event,
         });
@@ -294,7 +311,7 @@ impl Core {
     /// A paused process goes on with what has come meanwhile.
     pub fn resume(&mut self, host: Host) {
         for event in self.paused.remove(&host).unwrap_or_default() {
-            self.at(self.now, event);
+            self.enqueue(self.now, Priority::PausedBacklog, event);
         }
     }
 
@@ -344,31 +361,31 @@ impl Core {
     /// Sends a frame; on a connection that is over it is lost.
     pub fn send(&mut self, conn: Conn, to: End, frame: Frame) {
         if let Some(arrival) = self.net.send(self.now, conn, to, frame) {
-            self.schedule(arrival);
+            self.schedule(arrival, Priority::Normal);
         }
     }
 
-    fn schedule(&mut self, arrival: Arrival) {
+    fn schedule(&mut self, arrival: Arrival, priority: Priority) {
         let Arrival {
             due,
             conn,
             to,
             frame,
         } = arrival;
-        self.at(due, Event::Frame { conn, to, frame });
+        self.enqueue(due, priority, Event::Frame { conn, to, frame });
     }
 
     /// A cut ends; what it held up arrives.
     pub fn mend(&mut self, number: u64) {
         for arrival in self.net.mend(number, self.now) {
-            self.schedule(arrival);
+            self.schedule(arrival, Priority::StalledFrame);
         }
     }
 
     /// All cuts end.
     pub fn mend_all(&mut self) {
         for arrival in self.net.mend_all(self.now) {
-            self.schedule(arrival);
+            self.schedule(arrival, Priority::StalledFrame);
         }
     }
 

@@ -5,6 +5,7 @@
 //! they believe nothing: amounts are added up anew, lives of tasks are counted where containers
 //! start, and durability is looked up on the simulated disks.
 
+pub mod commands;
 pub mod durability;
 pub mod fences;
 pub mod frameworks;
@@ -48,6 +49,8 @@ pub struct Checkers {
     pub volumes: volumes::Volumes,
     /// Agents obey no leader of before.
     pub fences: fences::Fences,
+    /// Agents skip no command.
+    pub commands: commands::CommandSequences,
     /// Nothing is offered twice, no quota is passed.
     pub offers: offers::Offers,
     /// No framework is forgotten too soon.
@@ -80,6 +83,7 @@ impl Checkers {
             updates: updates::Updates::default(),
             volumes: volumes::Volumes::default(),
             fences: fences::Fences::default(),
+            commands: commands::CommandSequences::default(),
             offers: offers::Offers::default(),
             frameworks: frameworks::Frameworks::new(shape),
             orders: orders::Orders::default(),
