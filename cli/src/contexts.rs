@@ -174,35 +174,38 @@ pub(crate) fn choose(name: &str) -> Result<PathBuf> {
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn put(name: &str, saved: &Saved) -> Result<PathBuf> {
-    edit(|file| {
-        let mut table = Table::new();
-        table["masters"] = value(&saved.masters);
-        let mut text = |name: &str, it: Option<String>| {
-            if let Some(it) = it {
-                table[name] = value(it);
-            }
-        };
-        let shown = |it: &Option<PathBuf>| it.as_ref().map(|it| it.display().to_string());
-        text("principal", saved.principal.clone());
-        text("secret_command", saved.secret_command.clone());
-        text("ca_file", shown(&saved.ca_file));
-        text("cert_file", shown(&saved.cert_file));
-        text("key_file", shown(&saved.key_file));
-        if saved.confirm {
-            table["confirm"] = value(true);
+    edit(|file| insert(file, name, saved))
+}
+
+/// Applies [`put`] to a parsed file.
+pub(crate) fn insert(file: &mut DocumentMut, name: &str, saved: &Saved) -> Result<()> {
+    let mut table = Table::new();
+    table["masters"] = value(&saved.masters);
+    let mut text = |name: &str, it: Option<String>| {
+        if let Some(it) = it {
+            table[name] = value(it);
         }
-        let all = file.entry("context").or_insert_with(|| {
-            let mut all = Table::new();
-            all.set_implicit(true);
-            Item::Table(all)
-        });
-        let all = all.as_table_mut().context("context is no table")?;
-        all.insert(name, Item::Table(table));
-        if file.get("current").is_none() {
-            file["current"] = value(name);
-        }
-        Ok(())
-    })
+    };
+    let shown = |it: &Option<PathBuf>| it.as_ref().map(|it| it.display().to_string());
+    text("principal", saved.principal.clone());
+    text("secret_command", saved.secret_command.clone());
+    text("ca_file", shown(&saved.ca_file));
+    text("cert_file", shown(&saved.cert_file));
+    text("key_file", shown(&saved.key_file));
+    if saved.confirm {
+        table["confirm"] = value(true);
+    }
+    let all = file.entry("context").or_insert_with(|| {
+        let mut all = Table::new();
+        all.set_implicit(true);
+        Item::Table(all)
+    });
+    let all = all.as_table_mut().context("context is no table")?;
+    all.insert(name, Item::Table(table));
+    if file.get("current").is_none() {
+        file["current"] = value(name);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

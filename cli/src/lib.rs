@@ -261,3 +261,6 @@ mod tests {
         Arguments::command().debug_assert();
     }
 }
+
+#[cfg(test)]
+mod stored_format_tests;

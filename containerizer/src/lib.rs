@@ -17,7 +17,7 @@
 //! process/          shim's spec and state files, pidfd, launch, re-attach
 //! docker/           engine calls, mapping of options, events, output, pulls
 //! output.rs         what a task wrote, by position     readers.rs  who reads it now
-//! cgroups/          version 1 and version 2, and groups that are used again
+//! cgroups/          version 1 and version 2
 //! owner.rs          whose a container is
 //! view.rs           the sandbox with its persistent volumes
 //! sandbox.rs        directories of behaviour 11.4      fetcher.rs  URIs of 11.7
@@ -36,12 +36,12 @@
 //! - What is needed to find a container again is on disk, or in memory that outlives the agent, or in the engine's
 //!   labels, before the container exists.
 //! - `remove` may run twice, and after it nothing of the container is left but its sandbox, and for
-//!   a while a folder without secrets, and empty cgroups.
+//!   a while a folder without secrets.
 //! - No call to the engine is without a time limit; an engine that stops answering delays its
 //!   own containers only.
 //! - Nothing that a task, an archive or a URI contains can make a file appear outside the
 //!   sandbox.
-//! - Only containers with this agent's `owner` are ever touched.
+//! - Only containers with this agent's `owner` or `legacy_owner` are ever touched.
 
 #![allow(unsafe_code)]
 
@@ -84,3 +84,6 @@ pub use event::{
 };
 pub use readers::Readers;
 pub use spec::{Amounts, ContainerSpec, Kind, Limit};
+
+#[cfg(test)]
+mod stored_format_tests;

@@ -15,6 +15,8 @@ use std::{
 const ARROWS: &[(&str, &[&str])] = &[
     ("tepui-errors", &[]),
     ("tepui-beneath", &[]),
+    // A dev-dependency only.
+    ("tepui-format-test", &[]),
     ("tepui-proto", &[]),
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-model"]),

@@ -189,3 +189,6 @@ mod tests {
         assert!(!is_alive(u32::MAX));
     }
 }
+
+#[cfg(test)]
+mod stored_format_tests;

@@ -639,3 +639,7 @@ mod tests {
         assert_eq!(fs::read_to_string(&target).unwrap_or_default(), "precious");
     }
 }
+
+#[cfg(test)]
+#[path = "stored_format_tests.rs"]
+mod stored_format_tests;

@@ -7,6 +7,8 @@ pub(crate) struct Folder {
     pub leader: String,
     /// The framework's id.
     pub framework: String,
+    /// The format version of the rows.
+    pub format: String,
     /// Before the names of the machine's rows.
     pub rows: String,
 }
@@ -16,7 +18,27 @@ impl Folder {
         Folder {
             leader: format!("{name}/leader"),
             framework: format!("{name}/framework"),
+            format: format!("{name}/format"),
             rows: format!("{name}/rows/"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_variable_names_are_unchanged() {
+        let Folder {
+            leader,
+            framework,
+            format,
+            rows,
+        } = Folder::new("a");
+        assert_eq!(
+            [leader, framework, format, rows],
+            ["a/leader", "a/framework", "a/format", "a/rows/"]
+        );
     }
 }

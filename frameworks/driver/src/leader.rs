@@ -51,3 +51,19 @@ impl fmt::Debug for Leader {
         f.write_str(&self.url)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_format_is_unchanged() {
+        let stored = "http://host-a:8080 00ff";
+        let leader = Leader::read(stored.as_bytes()).unwrap();
+        assert_eq!(
+            (&*leader.url, leader.word()),
+            ("http://host-a:8080", "00ff")
+        );
+        assert_eq!(leader.row(), stored);
+    }
+}

@@ -8,6 +8,7 @@ use crate::{
     reign::{self, End},
 };
 use std::{io, sync::Arc, time::Duration};
+use tepui_driver_machine::format;
 use tepui_scheduler_api::{
     Error, Result,
     state::{Elected, State, elect, succeed},
@@ -91,6 +92,18 @@ impl<S: Service> Life<S> {
 
     /// Waits for the leadership and leads; for how long not to stand again, or `None` at the end.
     async fn stand(&self) -> Option<Duration> {
+        let marker = tokio::select! {
+            marker = self.state.get(&self.folder.format) => marker,
+            () = self.shared.told_to_stop() => return None,
+        };
+        // A process that cannot read the rows stays out of the election, so it writes nothing. If the
+        // marker could not be fetched, the check after the election decides.
+        if let Ok(Some(marker)) = marker
+            && let Err(error) = format::check(Some(&marker.value), S::FORMAT_VERSION)
+        {
+            tracing::error!(%error, variable = marker.name, "this process refuses to lead");
+            return Some(PAUSE);
+        }
         let elected = tokio::select! {
             elected = self.elected() => elected,
             () = self.shared.told_to_stop() => return None,

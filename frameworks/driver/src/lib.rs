@@ -16,6 +16,7 @@
 //! - Whatever is stored was decided by the leader of that moment: each commit depends on its row.
 //! - Nothing is said before it is stored; `tepui_driver_machine::Journal` sees to that.
 //! - The framework's id is stored before the masters hear of it.
+//! - Rows in a newer format version are never parsed or changed, and the framework does not subscribe.
 //! - Losing the leadership ends no process: the machine is thrown away, and the process stands again.
 
 mod clock;

@@ -15,7 +15,9 @@ use std::{
     pin::Pin,
     sync::Arc,
 };
-use tepui_driver_machine::{Input, Journal, Outcome, Row, Said, Spoilt, Ticket, Unfit, Write};
+use tepui_driver_machine::{
+    Input, Journal, Outcome, Row, Said, Spoilt, Ticket, Unfit, Write, format,
+};
 use tepui_scheduler_api::{
     Error, Event, Result,
     state::{Commit, Committed, Elected, Expect, State, Variable},
@@ -113,16 +115,25 @@ impl<S: Service> Reign<S> {
         shared: Arc<Shared<S>>,
     ) -> Result<Reign<S>, End> {
         let lost = |error: Error| End::Lost(error.to_string());
-        let (rows, framework) = tokio::try_join!(
+        let (rows, framework, marker) = tokio::try_join!(
             pen.state.list(pen.folder.rows.clone()),
             pen.state.get(pen.folder.framework.clone()),
+            pen.state.get(pen.folder.format.clone()),
         )
         .map_err(lost)?;
+        // A newer leader may have raised the version while this process waited for the election.
+        let marker = marker.as_ref().map(|variable| &*variable.value);
+        format::check(marker, S::FORMAT_VERSION).map_err(|error| End::Failed(error.to_string()))?;
         let clock = Clock::start();
         let rows = rows.into_iter().map(|it| row(&pen.folder, it)).collect();
         let settings = options.settings.clone();
         let birth = || Journal::<S>::birth(settings, rows, clock.now(), rand::random());
         let (journal, mut outcome) = guard(birth)?.map_err(|bad| End::Failed(bad.to_string()))?;
+        let version = S::FORMAT_VERSION.to_string();
+        if marker != Some(version.as_bytes()) {
+            let commit = pen.commit().set(&pen.folder.format, version);
+            pen.write(commit).await.map_err(not_stored)?;
+        }
         let way = Way::new(options, pen.clone(), framework).await;
         let way = way.map_err(not_stored)?;
         // Who waits for a leader reads at once when there is one, and must not find nothing.

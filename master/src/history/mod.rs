@@ -9,6 +9,7 @@
 //! later, or was so far behind that it took another's rows, has what came since, and says so.
 
 mod event;
+mod format;
 mod repeats;
 mod segments;
 mod tell;
@@ -72,7 +73,8 @@ impl History {
     /// life before: where there is no history of it, that is told.
     ///
     /// # Errors
-    /// The disk cannot be used, or there are no more threads.
+    /// The disk cannot be used, or there are no more threads. Also if the history has an unsupported
+    /// format version; then nothing is written or removed.
     pub(crate) fn begin(
         self: &Arc<Self>,
         work_dir: &Path,
@@ -83,8 +85,12 @@ impl History {
     ) -> io::Result<(Witness, JoinHandle<()>)> {
         let folder = work_dir.join("history");
         private_folder(&folder)?;
+        let directory = folder.join(cluster);
+        private_folder(&directory)?;
+        // First: the steps below delete files, including segments that they cannot parse.
+        format::mark(&directory)?;
         forget_others(&folder, cluster, limits.age)?;
-        let segments = Segments::open(folder.join(cluster), limits)?;
+        let segments = Segments::open(directory, limits)?;
         let (mut witness, batches) = Witness::new(applied);
         if is_known && segments.all().is_empty() {
             witness.restored();
@@ -140,6 +146,7 @@ impl History {
 }
 
 /// Removes what was kept of other clusters, when that is old. Until then somebody may want to look.
+/// A history in an unsupported format is never removed.
 fn forget_others(folder: &Path, cluster: &str, age: Duration) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -147,7 +154,7 @@ fn forget_others(folder: &Path, cluster: &str, age: Duration) -> io::Result<()> 
         let is_old = SystemTime::now()
             .duration_since(changed)
             .is_ok_and(|it| it > age);
-        if entry.file_name() != cluster && is_old {
+        if entry.file_name() != cluster && is_old && format::check(&entry.path()).is_ok() {
             let path: PathBuf = entry.path();
             tracing::info!(path = %path.display(), "the history of another cluster is removed");
             fs::remove_dir_all(path)?;
@@ -270,3 +277,6 @@ impl Writer {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod stored_format_tests;

@@ -18,6 +18,7 @@
 pub mod appetite;
 pub mod constraint;
 pub mod fate;
+pub mod format;
 pub mod health;
 pub mod journal;
 pub mod kills;

@@ -22,6 +22,13 @@ pub trait Scheduler: Sized {
     /// What readers see: a copy that costs next to nothing and never changes.
     type View: Clone + fmt::Debug;
 
+    /// The [format version](crate::format) of the rows that it writes, and the newest that it reads.
+    ///
+    /// Raise it when an older release would misread the rows or lose data by rewriting them. A leader
+    /// stores it before its first row, and older releases stop leading from then on. Release 343276d
+    /// ignores the version but refuses rows of an unknown kind, so version 2 must also store one.
+    const FORMAT_VERSION: u32 = 1;
+
     /// The machine of a new leadership, from all rows that are stored. `seed` makes its random
     /// choices and ids; no other leadership has the same.
     ///

@@ -116,6 +116,8 @@ impl Scheduler for Jobs {
     type Note = Infallible;
     type View = View;
 
+    const FORMAT_VERSION: u32 = 1;
+
     fn birth(settings: Settings, rows: Vec<Row>, now: Moment, seed: u64) -> Result<Jobs, BadRow> {
         birth::jobs(settings, rows, now, seed)
     }
@@ -259,3 +261,6 @@ impl Jobs {
         })
     }
 }
+
+#[cfg(test)]
+mod stored_format_tests;

@@ -128,3 +128,22 @@ fn field(text: &mut Bytes) -> Option<Field> {
     let length = length as usize;
     (length <= text.len()).then(|| Field::Bytes(text.split_to(length)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_format_is_unchanged() {
+        let row = |name: &str, value: &'static [u8]| Row {
+            name: name.to_owned(),
+            value: value.into(),
+        };
+        let part = b"\0\0\0\x03new\0\0\0\x02{}\0\0\0\x03old\xff\xff\xff\xff";
+        let log = [row("~redo/00000000", part), row("~redo", b"1")];
+        let step = vec![Write::Put(row("new", b"{}")), Write::Remove("old".into())];
+        assert_eq!(commits(step).0[0][..2], log.clone().map(Write::Put));
+        let stored = [&log[..], &[row("old", b"{}")]].concat();
+        assert_eq!(recover(stored).unwrap().0, [row("new", b"{}")]);
+    }
+}

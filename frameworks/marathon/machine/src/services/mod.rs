@@ -123,6 +123,8 @@ impl Scheduler for Services {
     type Note = Note;
     type View = View;
 
+    const FORMAT_VERSION: u32 = 1;
+
     fn birth(
         settings: Settings,
         rows: Vec<Row>,

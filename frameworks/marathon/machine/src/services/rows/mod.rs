@@ -62,3 +62,6 @@ pub(super) fn bad(row: &Row, problem: impl ToString) -> BadRow {
         problem: problem.to_string(),
     }
 }
+
+#[cfg(test)]
+mod stored_format_tests;
