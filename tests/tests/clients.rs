@@ -34,6 +34,37 @@ fn pymesos_runs_unmodified() -> Result<()> {
     Ok(())
 }
 
+/// Yelp's task_processing maps a port for every task, also on the host network, where the mapping has no effect.
+#[test]
+fn task_processing_runs_unmodified() -> Result<()> {
+    const IMAGE: &str = "tepui-test:1";
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let python = cluster::pymesos()?;
+    let built = Command::new(tests.join("../scripts/test-image.sh"))
+        .arg(IMAGE)
+        .status()?;
+    ensure!(built.success(), "this test needs a Docker engine");
+
+    let mut cluster = Cluster::start(&[])?;
+    // Docker publishes the port of the DOCKER task, so it has to be free.
+    let port = free_port()?;
+    cluster.add_agent(&[
+        "--containerizers=docker,mesos",
+        "--docker_remove_delay=0secs",
+        &format!("--resources=cpus:4;mem:2048;disk:1024;ports:[{port}-{port}]"),
+    ])?;
+    let output = Command::new(python)
+        .arg(tests.join("python/task_processing_client.py"))
+        .args([&cluster.master.address.to_string(), IMAGE])
+        .output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}: {stderr}", output.status);
+    let log = cluster.agents[0].output();
+    let warnings = log.matches("container.network_infos.port_mappings has no effect");
+    ensure!(warnings.count() == 1, "{log}");
+    Ok(())
+}
+
 /// The client library for Marathon as Debian has it: it refuses answers with a key that it does not know.
 #[test]
 fn programs_for_marathon_run_unmodified() -> Result<()> {

@@ -1,8 +1,8 @@
 //! What becomes of each field of a task: it works, or the task is refused, or it may be
 //! ignored because nobody misses it. Nothing that was asked for is silently left out.
 //!
-//! The table is the only place that says so. [`check`] goes by it, `docs/task-fields.md` is
-//! printed from it, and a test sees to it that no field of the messages is missing.
+//! [`check`] applies the table to what [`super::ignored_fields`] leaves of a task.
+//! `docs/task-fields.md` is generated from both, and a test fails if a field has no row.
 
 use Fate::{Ignored, Only, Refused, Works};
 use serde_json::Value;
@@ -31,10 +31,7 @@ const NO_RESOLVER: Fate = Refused("nothing here looks secrets up: give it as a v
 const ANEW: Fate = Ignored("every task fetches anew");
 const OTHER_TYPE: Fate = Ignored("it is for containers of the other type");
 const NO_PARENT: Fate = Only("SELF", "a task has no parent container");
-const NO_PORTS: Fate = Refused(
-    "processes are on the machine's own network, where ports are not mapped: let the task listen \
-     on a port of its resources",
-);
+const HOST_NETWORK: Fate = Ignored("processes use the host network");
 const NO_GROUPS: Fate = Refused("there are no groups of networks");
 const NO_CSI: Fate = Refused("there are no CSI plugins");
 const AS_MESOS: Fate = Ignored("Mesos does not evaluate it either");
@@ -117,10 +114,7 @@ const TABLE: &[Row] = &[
     ),
     (
         "container.volumes.source.host_path.mount_propagation.mode",
-        Only(
-            "HOST_TO_CONTAINER",
-            "what a task mounts is never seen by the machine",
-        ),
+        Ignored("it is always HOST_TO_CONTAINER"),
         Works,
     ),
     ("container.volumes.source.sandbox_path", Works, Works),
@@ -140,11 +134,7 @@ const TABLE: &[Row] = &[
     ("container.volumes.source.secret.value", Works, Works),
     ("container.volumes.source.secret.value.data", Works, Works),
     ("container.volumes.source.csi_volume", NO_CSI, NO_CSI),
-    (
-        "container.hostname",
-        Refused("processes share the machine's name: use a container of type DOCKER"),
-        Works,
-    ),
+    ("container.hostname", HOST_NETWORK, Works),
     ("container.docker", OTHER_TYPE, Works),
     ("container.docker.image", OTHER_TYPE, Works),
     ("container.docker.network", OTHER_TYPE, Works),
@@ -208,7 +198,7 @@ const TABLE: &[Row] = &[
     ),
     (
         "container.network_infos.ip_addresses.ip_address",
-        Refused("processes have the machine's addresses: use a container of type DOCKER"),
+        HOST_NETWORK,
         Works,
     ),
     (
@@ -219,22 +209,22 @@ const TABLE: &[Row] = &[
         ),
         Works,
     ),
-    ("container.network_infos.groups", NO_GROUPS, NO_GROUPS),
+    ("container.network_infos.groups", HOST_NETWORK, NO_GROUPS),
     ("container.network_infos.labels", Works, Works),
-    ("container.network_infos.port_mappings", NO_PORTS, Works),
+    ("container.network_infos.port_mappings", HOST_NETWORK, Works),
     (
         "container.network_infos.port_mappings.host_port",
-        NO_PORTS,
+        HOST_NETWORK,
         Works,
     ),
     (
         "container.network_infos.port_mappings.container_port",
-        NO_PORTS,
+        HOST_NETWORK,
         Works,
     ),
     (
         "container.network_infos.port_mappings.protocol",
-        NO_PORTS,
+        HOST_NETWORK,
         Works,
     ),
     ("container.linux_info", Works, Works),
@@ -270,7 +260,11 @@ const TABLE: &[Row] = &[
         Only("SHARE_PARENT", "use a container of type DOCKER"),
         Works,
     ),
-    ("container.linux_info.shm_size", USE_DOCKER, Works),
+    (
+        "container.linux_info.shm_size",
+        Ignored("processes use the host's /dev/shm"),
+        Works,
+    ),
     (
         "container.linux_info.share_cgroups",
         Ignored("it is for tasks of groups"),
@@ -438,6 +432,7 @@ fn walk(value: &Value, kind: Kind, path: &mut String, shown: &mut String) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shell::ignored_fields::RULES;
     use serde_json::json;
     use std::collections::BTreeSet;
     use tepui_server::proto::{
@@ -497,6 +492,9 @@ mod tests {
         assert!(missing.is_empty(), "fields without a row: {missing:#?}");
         assert!(unknown.is_empty(), "rows without a field: {unknown:#?}");
         assert_eq!(rows.len(), known.len(), "a field has two rows");
+        for rule in RULES {
+            assert!(known.contains(rule.field), "{} has no row", rule.field);
+        }
     }
 
     fn page() -> String {
@@ -522,12 +520,30 @@ mod tests {
              for that task alone.\n\n\
              With the label `tepui.last_output` the last status of the task has in `data` what \
              it wrote last, at\nmost so many bytes as the label's value says (4,096).\n\n\
-             This page is printed from the table that the agent itself goes by \
-             (`agent/src/shell/fields.rs`).\n\n\
+             This page is generated from the agent's own tables (`agent/src/shell/fields.rs` and \
+             `ignored_fields.rs`).\nFields marked with \\* are [ignored with a \
+             warning](#fields-that-are-ignored-with-a-warning) in some containers.\n\n\
              | field | as a process | in a Docker container |\n|---|---|---|\n",
         );
         for (path, process, docker) in TABLE {
-            page += &format!("| `{path}` | {} | {} |\n", cell(*process), cell(*docker));
+            let mark = match RULES.iter().any(|it| it.field == *path) {
+                true => " \\*",
+                false => "",
+            };
+            page += &format!(
+                "| `{path}`{mark} | {} | {} |\n",
+                cell(*process),
+                cell(*docker)
+            );
+        }
+        page += "\n## Fields that are ignored with a warning\n\n\
+                 These cases take precedence over the table above: the task runs, and the agent logs \
+                 one warning per field\nuntil it restarts. Fields that restrict a task (capabilities, a \
+                 seccomp profile, a private IPC namespace,\nresource limits, a named network as its only \
+                 network) are enforced or refused, never ignored.\n\n\
+                 | field | has no effect |\n|---|---|\n";
+        for rule in RULES {
+            page += &format!("| `{}` | {} |\n", rule.field, rule.condition);
         }
         page
     }
@@ -567,13 +583,13 @@ mod tests {
                 "container.network_infos[1].name",
             ),
             (
-                container(
-                    "network_infos",
-                    json!([{ "port_mappings": [{ "host_port": 1, "container_port": 2 }] }]),
-                ),
-                "container.network_infos[0].port_mappings",
+                container("linux_info", json!({ "bounding_capabilities": {} })),
+                "container.linux_info.bounding_capabilities",
             ),
-            (container("hostname", json!("h")), "container.hostname"),
+            (
+                container("linux_info", json!({ "seccomp": { "profile_name": "p" } })),
+                "container.linux_info.seccomp.profile_name",
+            ),
             (
                 container("linux_info", json!({ "ipc_mode": "PRIVATE" })),
                 "container.linux_info.ipc_mode",

@@ -7,6 +7,7 @@ pub(crate) mod estimator;
 pub(crate) mod executors;
 pub(crate) mod fields;
 pub(crate) mod gc;
+pub(crate) mod ignored_fields;
 pub(crate) mod machine_thread;
 pub(crate) mod master_links;
 pub(crate) mod meter;

@@ -2,7 +2,7 @@
 
 use crate::{
     config::Settings,
-    shell::{executors::Executors, fields},
+    shell::{executors::Executors, fields, ignored_fields},
 };
 use std::{
     net::SocketAddr,
@@ -55,6 +55,8 @@ pub(crate) struct Context {
     pub(crate) tls: Vec<(String, String)>,
     /// Gives executors of frameworks what they prove themselves by.
     pub(crate) executors: Arc<Executors>,
+    /// The ignored task fields that have been logged.
+    pub(crate) warnings: Arc<ignored_fields::Warnings>,
 }
 
 impl Context {
@@ -84,6 +86,7 @@ impl Context {
             rules: settings.rules.clone(),
             tls: tls.into_iter().flatten().flatten().collect(),
             executors,
+            warnings: Arc::default(),
         }
     }
 
@@ -177,7 +180,9 @@ fn has_own_network(task: &wire::TaskInfo) -> bool {
 /// # Errors
 /// What of the order makes no sense.
 pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, String> {
-    let task = &launch.task;
+    let mut task = launch.task.clone();
+    let ignored = ignored_fields::remove(&mut task);
+    let task = &task;
     let resources = Resources::from_wire(&launch.resources).map_err(|error| error.to_string())?;
     let command = task
         .command
@@ -185,6 +190,11 @@ pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, 
         .ok_or("the task has neither a command nor an executor")?;
     let kind = kind(task);
     fields::check(task, kind)?;
+    for rule in ignored {
+        context
+            .warnings
+            .log_once(rule, &launch.framework_id, &task.task_id.value);
+    }
     let user = match context.switch_user {
         true => Some(
             command
@@ -386,6 +396,7 @@ mod tests {
             rules: Live::fixed(Rules::default()),
             tls: Vec::new(),
             executors: Arc::new(Executors::new(&std::env::temp_dir()).unwrap()),
+            warnings: Arc::default(),
         }
     }
 

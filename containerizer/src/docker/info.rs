@@ -79,11 +79,10 @@ fn linux(creation: &mut Creation, info: &LinuxInfo) -> Result<(), String> {
         .or(info.capability_info.as_ref());
     let bounding = info.bounding_capabilities.as_ref().map(names);
     let wanted = match (effective.map(names), bounding) {
-        (Some(effective), Some(bounding)) if effective != bounding => {
-            return Err(
-                "effective_capabilities must equal bounding_capabilities: Docker has one set"
-                    .into(),
-            );
+        // Docker has one set for both, so it gets the stricter of the two.
+        (Some(mut effective), Some(bounding)) => {
+            effective.retain(|it| bounding.contains(it));
+            Some(effective)
         }
         (effective, bounding) => effective.or(bounding),
     };

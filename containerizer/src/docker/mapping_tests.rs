@@ -446,6 +446,16 @@ fn general_fields_work_or_are_named() {
     assert_eq!(host.cap_drop.expect("capabilities"), ["ALL"]);
     assert_eq!(host.ipc_mode.as_deref(), Some("private"));
     assert_eq!(host.shm_size, Some(64 << 20));
+    let set = |all: &[Capability]| {
+        let capabilities = all.iter().map(|it| *it as i32).collect();
+        Some(wire::CapabilityInfo { capabilities })
+    };
+    let unequal = linux(LinuxInfo {
+        effective_capabilities: set(&[Capability::Chown, Capability::Kill]),
+        bounding_capabilities: set(&[Capability::Chown, Capability::Mknod]),
+        ..Default::default()
+    });
+    assert_eq!(map(&unequal).1.cap_add.expect("capabilities"), ["CHOWN"]);
     let shared = LinuxInfo {
         share_pid_namespace: Some(true),
         ..Default::default()
