@@ -12,7 +12,7 @@ endif
 # What an operator runs.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
+.PHONY: run test test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, stay up until Ctrl-C
 	@scripts/setup.sh run
@@ -24,6 +24,11 @@ test: ## Every test, from nothing
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh
+
+# FROM=COMMIT picks another release from tests/releases/releases.txt than the newest.
+test-upgrade: ## A rolling upgrade under load, from the previous release to the working tree
+	@scripts/setup.sh test
+	@scripts/test-upgrade.sh $(FROM)
 
 # The build that ships; PROFILE=quick takes that of `make run`, which is there sooner.
 PROFILE ?= release
@@ -55,7 +60,8 @@ fuzz: ## Every reader of what comes from outside, on hostile bytes, SECONDS_EACH
 	@scripts/setup.sh fuzz
 	@scripts/fuzz.sh
 
-lint: setup ## Formatting and clippy, as CI wants them
+lint: setup ## Formatting, clippy, and the linters for Python and shell, as in CI
+	scripts/lint-scripts.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 

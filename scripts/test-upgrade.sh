@@ -1,0 +1,17 @@
+#!/bin/sh
+# Runs a rolling upgrade from a release to the working tree. Needs root and Docker.
+# Usage: scripts/test-upgrade.sh [COMMIT]     (default: the last line of tests/releases/releases.txt)
+set -eu
+cd "$(dirname "$0")/.."
+[ "$(id -u)" = 0 ] || {
+    echo "test-upgrade: agents need root to create cgroups; run it as root" >&2
+    exit 1
+}
+for program in python3 openssl; do
+    command -v "$program" >/dev/null || scripts/packages.sh "$program"
+done
+scripts/docker.sh --quiet
+scripts/test-image.sh
+old=$(scripts/build-release.sh "$@")
+scripts/build.sh --workspace --bins
+exec python3 tests/releases/rolling_upgrade.py "$old" "${CARGO_TARGET_DIR:-target}/debug"
