@@ -8,7 +8,6 @@
 
 use anyhow::{Result, ensure};
 use libc::{c_int, c_void};
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use std::{
     fs::{self, File},
     io,
@@ -37,9 +36,6 @@ impl Sandboxes {
     /// None yet.
     pub(crate) fn new() -> Result<Sandboxes> {
         let top = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-        // As agents do, where the file system knows of it: they begin where nothing was deleted.
-        let folder = File::open(top.path())?;
-        let _ = ioctl_getflags(&folder).and_then(|it| ioctl_setflags(&folder, it | IFlags::TOPDIR));
         fs::create_dir(top.path().join("executors"))?;
         Ok(Sandboxes(top))
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     checks::add_findings,
-    input::{ContainerEvent, Ended, Input, Limit, NotLaunched, RecoveredState},
+    input::{ContainerEvent, Ended, Limit, NotLaunched, RecoveredState},
     knowledge::{Task, TaskKey},
     machine::Machine,
 };
