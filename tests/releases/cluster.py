@@ -1,6 +1,7 @@
 """A cluster on loopback in which every server can run the binaries of a different release."""
 
 import base64
+import contextlib
 import functools
 import http.client
 import json
@@ -124,6 +125,11 @@ class Cluster:
             if agent.log.exists():
                 command = [str(agent.binaries / agent.program), *agent.flags, "--recover=cleanup"]
                 subprocess.run(command, capture_output=True, env=ENVIRONMENT, timeout=TIMEOUT, check=False)
+        # Release 1bcbccf leaves the parent cgroup of its tasks behind.
+        for owner in self.directory.glob("agent*/meta/owner"):
+            for group in Path("/sys/fs/cgroup").glob(f"*/tepui/{owner.read_text().strip()}"):
+                with contextlib.suppress(OSError):
+                    group.rmdir()
         for reserved in self.reserved_ports:
             reserved.close()
         if "TEPUI_KEEP" in os.environ:

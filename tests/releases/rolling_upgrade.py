@@ -112,6 +112,15 @@ class RollingUpgrade:
         # The last line may be incomplete.
         return path.read_text().split("\n")[:-1] if path.exists() else []
 
+    def measured_tasks(self) -> set[str]:
+        entries = [entry for agent in self.cluster.agents for entry in self.cluster.get(agent, "/monitor/statistics")]
+        return {
+            entry["executor_id"]
+            for entry in entries
+            if (usage := entry.get("statistics", {})).get("mem_rss_bytes")
+            and (usage.get("cpus_user_time_secs") or usage.get("cpus_system_time_secs"))
+        }
+
     def verify(self) -> None:
         cluster = self.cluster
         files = [(name, "stdout") for name in self.long_tasks] + [(name, "checks") for name in self.checked_tasks]
@@ -132,15 +141,7 @@ class RollingUpgrade:
         for name in self.long_tasks:
             counts = [line for line in self.read_lines(name, "stdout") if line.startswith("count ")]
             require(counts == [f"count {n + 1}" for n in range(len(counts))], f"{name} has lost or repeated output")
-        statistics = {
-            entry["executor_id"]: entry["statistics"]
-            for agent in cluster.agents
-            for entry in cluster.get(agent, "/monitor/statistics")
-        }
-        for name in self.checked_tasks:
-            usage = statistics.get(name, {})
-            cpu = usage.get("cpus_user_time_secs", 0) + usage.get("cpus_system_time_secs", 0)
-            require(cpu and usage.get("mem_rss_bytes"), f"the agent does not measure {name}: {usage}")
+        cluster.wait_for("CPU and memory statistics", lambda: self.measured_tasks() >= set(self.checked_tasks))
         if self.schedulers:
             chronos = self.schedulers[1]
             cluster.wait_for(
