@@ -92,22 +92,13 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[1, 4],
     repeats: 3,
-    goals: &[
-        Goal {
-            metric: RATE,
-            by: By::Value,
-            must: NO_BOUND,
-            aim: 1_000.0,
-            sizes: ANY,
-        },
-        Goal {
-            metric: RUNNING,
-            by: By::Value,
-            must: NO_BOUND,
-            aim: 5e-3,
-            sizes: ANY,
-        },
-    ],
+    goals: &[Goal {
+        metric: RUNNING,
+        by: By::Value,
+        must: NO_BOUND,
+        aim: 5e-3,
+        sizes: ANY,
+    }],
     memory: |values| (400 << 20) + values.number("agents") * (50 << 20),
     run: |measure| cluster::block_on(run(measure)),
 };
