@@ -67,6 +67,20 @@ tests:
             exp_annotations:
               summary: 'A write of the masters'' log takes 800ms'
               description: 'Every decision waits for it. The disk of a majority of the masters, or the network between them, is slow.'
+  - name: a diverged state that was replaced
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_state_diverged{instance="a"}', values: '0x15' }
+      - { series: 'tepui_master_state_replacements_total{instance="a"}', values: '0x5 1x10' }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: TepuiMasterDiverged, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: TepuiMasterDiverged
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'The state of master a diverged from the leader''s'
+              description: 'It replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.'
   - name: a panic that cost one connection
     interval: 1m
     input_series:

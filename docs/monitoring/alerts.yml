@@ -32,6 +32,12 @@ groups:
         annotations:
           summary: A write of the masters' log takes {{ $value | humanizeDuration }}
           description: Every decision waits for it. The disk of a majority of the masters, or the network between them, is slow.
+      - alert: TepuiMasterDiverged
+        expr: tepui_master_state_diverged == 1 or increase(tepui_master_state_replacements_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The state of master {{ $labels.instance }} diverged from the leader's
+          description: It replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.
       - alert: TepuiMasterMistake
         expr: increase(tepui_master_panics_survived_total[1h]) + increase(tepui_master_contradictions_total[1h]) > 0
         labels: { severity: warning }

@@ -37,6 +37,7 @@ use crate::{
     flags::TABLE,
     shell::{
         destinations::{Destinations, Pace},
+        divergence,
         intake::{Class, Control, Intake},
         leadership::Board,
         machine_thread::{self, Parts, ReplicaEvent, Shared},
@@ -53,7 +54,10 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicUsize},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     thread::JoinHandle,
     time::Duration,
 };
@@ -227,6 +231,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
         shared,
         leadership: board.subscribe(),
         replica: OnceLock::new(),
+        divergence: divergence::Metrics::default(),
         peers: peers.clone(),
         stale: Stale::default(),
         browser: Arc::default(),
@@ -249,16 +254,18 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
         writer: None,
     }));
     if Store::exists(&peers.store) {
-        if let Err(error) = replicate(&app, &running).await {
-            let salvage = salvage(&peers, &error).await.ok_or(error)?;
+        if let Some((salvage, min_index)) = open_store(&app, &running).await? {
             let (app, running) = (app.clone(), running.clone());
             tokio::spawn(async move {
                 let fetched = tokio::select! {
-                    fetched = form::fetch_again(&app.peers, &salvage) => fetched,
+                    fetched = form::fetch_again(&app.peers, &salvage, min_index) => fetched,
                     () = app.stop.stopped() => return,
                 };
                 let begun = match fetched {
-                    Ok(()) => replicate(&app, &running).await,
+                    Ok(()) => {
+                        app.divergence.snapshot_installed();
+                        replicate(&app, &running).await
+                    }
                     Err(error) => Err(error),
                 };
                 if let Err(error) = begun {
@@ -408,6 +415,32 @@ async fn peers(
         }
     });
     Ok((peers, offered, passed))
+}
+
+/// Starts replication from an existing store. Returns the store's Raft state instead if the applied
+/// state is diverged or damaged, and must first be replaced with a snapshot of at least the returned index.
+async fn open_store(app: &Arc<App>, running: &Mutex<Running>) -> Result<Option<(Salvage, u64)>> {
+    let store = app.peers.store.clone();
+    if let Some(index) = divergence::take_marker(&store) {
+        let salvage = tokio::task::spawn_blocking(move || Store::salvage(&store)).await??;
+        // `tepui master recover` may have removed the other members since.
+        if salvage.members.ids().len() > 1 {
+            app.divergence.is_diverged.store(true, Ordering::Relaxed);
+            tracing::error!(
+                index,
+                "the applied state has diverged: fetching a snapshot from another master. {}",
+                divergence::MANUAL_RECOVERY
+            );
+            return Ok(Some((salvage, index)));
+        }
+    }
+    match replicate(app, running).await {
+        Ok(()) => Ok(None),
+        Err(error) => {
+            let salvage = salvage(&app.peers, &error).await.ok_or(error)?;
+            Ok(Some((salvage, 0)))
+        }
+    }
 }
 
 /// What is left of a store that cannot be opened, if it can go on with other masters' rows: its
@@ -598,6 +631,7 @@ async fn serve(settings: Settings) -> Result<()> {
     system::raise_open_files();
     settings.reload.at_hangup()?;
     let accounts = settings.accounts.clone();
+    let store = settings.store();
     let scheme = tls::scheme(settings.tls.as_ref());
     let handle = start_with(settings).await?;
     let address = handle.address();
@@ -615,6 +649,9 @@ async fn serve(settings: Settings) -> Result<()> {
     };
     tracing::info!("stopping");
     handle.shutdown().await;
+    if outcome.is_err() {
+        divergence::restart_if_marked(&store);
+    }
     outcome
 }
 

@@ -173,6 +173,10 @@ pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
             metrics.insert(format!("tepui/raft/elections/{cause}"), count as f64);
         }
     }
+    let is_diverged = app.divergence.is_diverged.load(Ordering::Relaxed);
+    let replacements = app.divergence.replacements.load(Ordering::Relaxed);
+    metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));
+    metrics.insert("tepui/raft/state_replacements".into(), replacements as f64);
     metrics.insert(
         "tepui/raft/term".into(),
         app.leadership.borrow().term as f64,

@@ -4,6 +4,7 @@ mod agent_frames;
 pub(crate) mod agent_links;
 mod audit;
 pub(crate) mod destinations;
+pub(crate) mod divergence;
 pub(crate) mod intake;
 pub(crate) mod leadership;
 pub(crate) mod machine_thread;

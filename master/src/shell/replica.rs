@@ -7,6 +7,7 @@ use crate::{
     config::Settings,
     history::{History, Witness},
     shell::{
+        divergence,
         intake::{Control, Intake},
         machine_thread::ReplicaEvent,
         peers::{Membership, Peers, fetch, note, queue::Item, service},
@@ -129,6 +130,8 @@ struct Receiver {
     leading: u64,
     /// This master. A lone one leads before the replica's start has returned.
     own: NodeId,
+    /// Of the store. It is ahead of the state's after `tepui master recover`.
+    incarnation: u64,
     peers: Arc<Peers>,
     /// Of what happens; none where that cannot be kept.
     witness: Option<Witness>,
@@ -137,6 +140,13 @@ struct Receiver {
 impl Listener for Receiver {
     fn on_committed(&mut self, entry: Committed) -> Result<(), BoxError> {
         let mut encoded = EncodedEntry::read(&entry.data)?;
+        // `tepui master recover` declares this master's state to be the valid one. The hashes that
+        // leaders of the previous incarnation wrote no longer bind it.
+        if encoded.head.state_hash.is_some()
+            && self.committed.lock().state.cluster().incarnation.max(1) < self.incarnation
+        {
+            encoded.head.state_hash = None;
+        }
         let at = (entry.term, entry.sequence);
         let old = match &mut self.witness {
             Some(witness) => {
@@ -328,6 +338,7 @@ pub(crate) fn start(
     (options.tick, options.election_ticks) = settings.election_ticks();
     options.keep_log_bytes = settings.flags.raft_log_keep;
     options.heartbeat_ticks = options.election_ticks / 5;
+    options.on_fatal = Arc::new(divergence::on_fatal(peers.clone(), options.on_fatal));
     check_room(&settings.work_dir)?;
     let store = Store::open(&options)?;
     let state = fetch::load(store.rows()).map_err(|it| it.of_store(&peers.store))?;
@@ -355,7 +366,7 @@ pub(crate) fn start(
             Ok((witness, writer)) => (Some(witness), Some(writer)),
             Err(error) => {
                 // The cluster goes on without it.
-                tracing::error!(%error, "what happens is not kept: --work_dir cannot hold it");
+                tracing::error!(%error, "cannot open the event history: no events are recorded");
                 (None, None)
             }
         };
@@ -365,6 +376,7 @@ pub(crate) fn start(
         intake: intake.clone(),
         leading: 0,
         own: identity.node_id,
+        incarnation: identity.incarnation,
         peers: peers.clone(),
         witness,
     };

@@ -501,6 +501,22 @@ pub(super) const ROWS: &[Row] = &[
             "Elections that began at this master, and leaderships of it that ended.",
         ),
     ),
+    (
+        "tepui/raft/diverged",
+        shown(
+            Gauge,
+            "tepui_master_state_diverged",
+            "1 while this master's state differs from the leader's and it waits for a snapshot.",
+        ),
+    ),
+    (
+        "tepui/raft/state_replacements",
+        shown(
+            Counter,
+            "tepui_master_state_replacements_total",
+            "Diverged states that this master replaced with a snapshot.",
+        ),
+    ),
     // What an agent does.
     (
         "slave/registered",

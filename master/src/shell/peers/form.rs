@@ -22,7 +22,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_replication::{Identity, Members, Salvage, Store};
+use tepui_replication::{Identity, Members, NodeId, Salvage, Store};
 use tepui_server::{
     proto::tepui::raft::v1::{
         Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
@@ -369,12 +369,17 @@ fn refusal(peers: &Peers, address: &str, status: &tonic::Status) -> anyhow::Erro
     }
 }
 
-/// Gets the rows of another master for a store that has lost its own; returns when they are in
-/// place.
+/// Replaces the damaged or diverged state of a store with a snapshot, and returns when it is in place.
+/// The leader is asked first. Any member that has applied `min_index` will do, because electing a
+/// leader may need this master's vote.
 ///
 /// # Errors
 /// The disk refuses: nobody else's rows will help.
-pub(crate) async fn fetch_again(peers: &Arc<Peers>, salvage: &Salvage) -> Result<()> {
+pub(crate) async fn fetch_again(
+    peers: &Arc<Peers>,
+    salvage: &Salvage,
+    min_index: u64,
+) -> Result<()> {
     let identity = &salvage.identity;
     let own = Member {
         store_id: identity.store_id.clone(),
@@ -382,10 +387,7 @@ pub(crate) async fn fetch_again(peers: &Arc<Peers>, salvage: &Salvage) -> Result
     };
     let mut told = String::new();
     loop {
-        for id in salvage.members.ids() {
-            let Some(member) = note(&salvage.members, id).filter(|_| id != identity.node_id) else {
-                continue;
-            };
+        for (id, member) in snapshot_sources(peers, salvage).await {
             let ends = Ends {
                 cluster_id: identity.cluster_id.clone(),
                 incarnation: identity.incarnation,
@@ -397,7 +399,7 @@ pub(crate) async fn fetch_again(peers: &Arc<Peers>, salvage: &Salvage) -> Result
                 &peers.security,
                 &member.raft_address,
                 ends,
-                salvage.cut_index,
+                min_index.max(salvage.cut_index),
                 peers.store.clone(),
                 identity.clone(),
             );
@@ -421,6 +423,20 @@ pub(crate) async fn fetch_again(peers: &Arc<Peers>, salvage: &Salvage) -> Result
         }
         tokio::time::sleep(10 * PAUSE).await;
     }
+}
+
+/// Returns the other members, the leader first.
+async fn snapshot_sources(peers: &Peers, salvage: &Salvage) -> Vec<(NodeId, Member)> {
+    let others = salvage.members.ids().into_iter();
+    let others = others.filter(|id| *id != salvage.identity.node_id);
+    let mut members: Vec<_> = others
+        .filter_map(|id| Some((id, note(&salvage.members, id)?)))
+        .collect();
+    let greetings = members.iter().map(|(_, it)| greet(peers, &it.raft_address));
+    let greetings = join_all(greetings).await.into_iter().flatten();
+    let leaders: Vec<String> = greetings.map(|it| it.leader).collect();
+    members.sort_by_key(|(_, it)| !leaders.contains(&it.raft_address));
+    members
 }
 
 /// The members of a cluster with one master.

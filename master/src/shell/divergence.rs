@@ -1,0 +1,102 @@
+//! Recovery of a master whose applied state differs from the leader's.
+//!
+//! Log entries periodically carry the leader's state hash. On a mismatch this master must not apply,
+//! serve or flush anything more. It writes a marker file and stops, and the binary executes itself
+//! again. The next start consumes the marker and replaces the applied state with a snapshot from
+//! a master that has applied the entry, and so has passed the same check. The Raft log, term and vote
+//! are kept.
+//!
+//! The marker is not needed for safety: without it, replaying the log detects the mismatch again. It
+//! lasts for one start only, so that a restart with another release gets to replay the log.
+
+use crate::shell::peers::Peers;
+use std::{
+    os::unix::process::CommandExt,
+    path::Path,
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+use tepui_replication::Fatal;
+use tepui_state::ApplyError;
+
+/// File in the store's directory.
+const MARKER: &str = "DIVERGED";
+
+/// Metrics of the recovery.
+#[derive(Debug, Default)]
+pub(crate) struct Metrics {
+    /// The state has diverged, and this master waits for a snapshot.
+    pub(crate) is_diverged: AtomicBool,
+    /// Diverged states that were replaced since the process started.
+    pub(crate) replacements: AtomicU64,
+}
+
+impl Metrics {
+    /// A snapshot is in place. It counts if the state had diverged, not if it was damaged.
+    pub(crate) fn snapshot_installed(&self) {
+        let was_diverged = self.is_diverged.swap(false, Ordering::Relaxed);
+        self.replacements
+            .fetch_add(u64::from(was_diverged), Ordering::Relaxed);
+    }
+}
+
+/// Handler of the replica's fatal errors: stops the master on divergence, and passes any other error
+/// to `fallback`.
+pub(crate) fn on_fatal(
+    peers: Arc<Peers>,
+    fallback: Arc<dyn Fn(&Fatal) + Send + Sync>,
+) -> impl Fn(&Fatal) + Send + Sync {
+    move |fatal| {
+        let Fatal::Apply { index, source } = fatal else {
+            return fallback(fatal);
+        };
+        let Some(ApplyError::Diverged { .. }) = source.downcast_ref() else {
+            return fallback(fatal);
+        };
+        let cause = format!("log entry {index}: {source}");
+        if peers.members.borrow().ids().len() < 2 {
+            return peers.give_up(format!("{cause}. {MANUAL_RECOVERY}"));
+        }
+        match std::fs::write(peers.store.join(MARKER), index.to_string()) {
+            Ok(()) => peers.give_up(format!(
+                "{cause}; after a restart this master replaces its state with a snapshot"
+            )),
+            Err(error) => peers.give_up(format!(
+                "{cause}; cannot write {MARKER} in {}: {error}",
+                peers.store.display()
+            )),
+        }
+    }
+}
+
+/// The remedy when no other master can send a snapshot.
+pub(crate) const MANUAL_RECOVERY: &str = "If no other master has a valid state, restore a backup, \
+     or stop all masters and keep the state of one with `tepui master recover`";
+
+/// Removes the marker, and returns the index of the entry whose hash did not match.
+pub(crate) fn take_marker(store: &Path) -> Option<u64> {
+    let path = store.join(MARKER);
+    let index = std::fs::read_to_string(&path).ok()?;
+    // If it stays, the next start fetches a snapshot that it does not need.
+    let _ = std::fs::remove_file(path);
+    index.parse().ok()
+}
+
+/// Replaces this process with a new master if it stopped because of divergence. Returns otherwise, or
+/// when that fails.
+pub(crate) fn restart_if_marked(store: &Path) {
+    if !store.join(MARKER).exists() {
+        return;
+    }
+    // The path keeps the process name. It is gone if the file was replaced by an upgrade.
+    let program = std::env::current_exe().ok().filter(|it| it.exists());
+    let mut arguments = std::env::args_os();
+    let error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .exec();
+    tracing::error!(%error, "cannot restart automatically: start this master again");
+}
