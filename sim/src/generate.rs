@@ -83,6 +83,7 @@ fn shape(seed: u64, size: Size, random: &mut Random) -> Shape {
     Shape {
         seed,
         masters,
+        initial_version: initial_version(seed),
         agents,
         frameworks,
         leaps: 0,
@@ -114,6 +115,15 @@ fn shape(seed: u64, size: Size, random: &mut Random) -> Shape {
                 ..Limits::WIDE
             },
         },
+    }
+}
+
+/// A quarter of the clusters start at an older version, at which the leader omits newer fields from the log.
+fn initial_version(seed: u64) -> u64 {
+    let mut random = Random::new(seed, "cluster version");
+    match random.chance(250) {
+        true => random.between(1, tepui_state::VERSION - 1),
+        false => tepui_state::VERSION,
     }
 }
 

@@ -15,6 +15,8 @@ pub struct Shape {
     pub seed: u64,
     /// Masters at the beginning, all of them voters.
     pub masters: usize,
+    /// The newest cluster version that masters support until they are upgraded.
+    pub initial_version: u64,
     /// Agents.
     pub agents: usize,
     /// What each framework does.
@@ -477,6 +479,7 @@ impl Shape {
         Shape {
             seed,
             masters: 3,
+            initial_version: tepui_state::VERSION,
             agents: 4,
             frameworks: vec![Style::batch(), Style::service(4)],
             leaps: 0,

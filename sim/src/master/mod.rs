@@ -210,7 +210,7 @@ impl Master {
                 busy_until: 0,
                 fail_sync: None,
                 full: false,
-                supported: tepui_state::VERSION,
+                supported: core.shape.initial_version,
                 incarnation: 1,
                 founders,
             },

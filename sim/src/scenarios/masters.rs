@@ -456,7 +456,10 @@ pub(super) const UPGRADE: Scenario = Scenario {
     name: "upgrade",
     invariant: "masters are upgraded one by one, the cluster's version rises once all can",
     plan: |seed| {
-        let shape = shape(seed, vec![Style::batch(), Style::service(4)]);
+        let shape = Shape {
+            initial_version: 1,
+            ..shape(seed, vec![Style::batch(), Style::service(4)])
+        };
         let newer = |at: u64, master| {
             let lasts = SECOND;
             fault(at * SECOND, Fault::Upgrade { master, lasts })
