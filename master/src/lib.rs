@@ -49,6 +49,7 @@ use crate::{
     },
 };
 use anyhow::{Context, Result, ensure};
+use futures_util::FutureExt as _;
 use std::{
     io::Write as _,
     net::SocketAddr,
@@ -231,7 +232,6 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
         shared,
         leadership: board.subscribe(),
         replica: OnceLock::new(),
-        divergence: divergence::Metrics::default(),
         peers: peers.clone(),
         stale: Stale::default(),
         browser: Arc::default(),
@@ -263,7 +263,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
                 };
                 let begun = match fetched {
                     Ok(()) => {
-                        app.divergence.snapshot_installed();
+                        app.peers.divergence.snapshot_installed();
                         replicate(&app, &running).await
                     }
                     Err(error) => Err(error),
@@ -421,11 +421,14 @@ async fn peers(
 /// state is diverged or damaged, and must first be replaced with a snapshot of at least the returned index.
 async fn open_store(app: &Arc<App>, running: &Mutex<Running>) -> Result<Option<(Salvage, u64)>> {
     let store = app.peers.store.clone();
-    if let Some(index) = divergence::take_marker(&store) {
+    if let Some(index) = divergence::take_marker(&app.peers) {
         let salvage = tokio::task::spawn_blocking(move || Store::salvage(&store)).await??;
         // `tepui master recover` may have removed the other members since.
         if salvage.members.ids().len() > 1 {
-            app.divergence.is_diverged.store(true, Ordering::Relaxed);
+            app.peers
+                .divergence
+                .is_diverged
+                .store(true, Ordering::Relaxed);
             tracing::error!(
                 index,
                 "the applied state has diverged: fetching a snapshot from another master. {}",
@@ -643,16 +646,21 @@ async fn serve(settings: Settings) -> Result<()> {
         )),
         false => startup::say(&format!("tepui-master listens on {scheme}://{address}")),
     }
+    let mut signal = std::pin::pin!(signal());
     let outcome = tokio::select! {
-        signalled = signal() => signalled,
-        text = handle.failed() => Err(anyhow::anyhow!(text)),
+        signalled = &mut signal => signalled.map(|()| None),
+        text = handle.failed() => Ok(Some(text)),
     };
     tracing::info!("stopping");
     handle.shutdown().await;
-    if outcome.is_err() {
+    let Some(failure) = outcome? else {
+        return Ok(());
+    };
+    // A signal that arrived during the shutdown cancels the restart.
+    if signal.now_or_never().is_none() {
         divergence::restart_if_marked(&store);
     }
-    outcome
+    Err(anyhow::anyhow!(failure))
 }
 
 /// Waits for SIGINT or SIGTERM.

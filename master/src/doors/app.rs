@@ -89,8 +89,6 @@ pub(crate) struct App {
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The log, and the state as far as it is committed here.
     pub(crate) replica: OnceLock<ReplicaHandle>,
-    /// Whether the applied state has diverged from the leader's.
-    pub(crate) divergence: crate::shell::divergence::Metrics,
     /// The other masters.
     pub(crate) peers: Arc<Peers>,
     /// What stale reads are answered from.

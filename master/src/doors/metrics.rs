@@ -165,6 +165,8 @@ pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
     allocations.put("allocator/mesos/allocation_run", &mut metrics);
     waits.put("allocator/mesos/allocation_run_latency", &mut metrics);
     if let Some(replica) = app.replica.get() {
+        let version = replica.cluster_version();
+        metrics.insert("tepui/cluster_version".into(), version as f64);
         let written = replica.written();
         metrics.insert("tepui/log/writes".into(), written.writes as f64);
         metrics.insert("tepui/log/entries".into(), written.entries as f64);
@@ -173,8 +175,8 @@ pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
             metrics.insert(format!("tepui/raft/elections/{cause}"), count as f64);
         }
     }
-    let is_diverged = app.divergence.is_diverged.load(Ordering::Relaxed);
-    let replacements = app.divergence.replacements.load(Ordering::Relaxed);
+    let is_diverged = app.peers.divergence.is_diverged.load(Ordering::Relaxed);
+    let replacements = app.peers.divergence.replacements.load(Ordering::Relaxed);
     metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));
     metrics.insert("tepui/raft/state_replacements".into(), replacements as f64);
     metrics.insert(

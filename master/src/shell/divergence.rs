@@ -18,6 +18,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tepui_replication::Fatal;
 use tepui_state::ApplyError;
@@ -30,11 +31,17 @@ const MARKER: &str = "DIVERGED";
 pub(crate) struct Metrics {
     /// The state has diverged, and this master waits for a snapshot.
     pub(crate) is_diverged: AtomicBool,
-    /// Diverged states that were replaced since the process started.
+    /// Diverged states that were replaced. The marker carries the count across the restart.
     pub(crate) replacements: AtomicU64,
 }
 
 impl Metrics {
+    /// Returns the delay before fetching a snapshot: a second for each earlier replacement, up to a
+    /// minute. A bug that diverges again at once must not keep the leader sending snapshots.
+    pub(crate) fn backoff(&self) -> Duration {
+        Duration::from_secs(self.replacements.load(Ordering::Relaxed).min(60))
+    }
+
     /// A snapshot is in place. It counts if the state had diverged, not if it was damaged.
     pub(crate) fn snapshot_installed(&self) {
         let was_diverged = self.is_diverged.swap(false, Ordering::Relaxed);
@@ -60,7 +67,8 @@ pub(crate) fn on_fatal(
         if peers.members.borrow().ids().len() < 2 {
             return peers.give_up(format!("{cause}. {MANUAL_RECOVERY}"));
         }
-        match std::fs::write(peers.store.join(MARKER), index.to_string()) {
+        let replacements = peers.divergence.replacements.load(Ordering::Relaxed);
+        match std::fs::write(peers.store.join(MARKER), format!("{index} {replacements}")) {
             Ok(()) => peers.give_up(format!(
                 "{cause}; after a restart this master replaces its state with a snapshot"
             )),
@@ -77,11 +85,14 @@ pub(crate) const MANUAL_RECOVERY: &str = "If no other master has a valid state, 
      or stop all masters and keep the state of one with `tepui master recover`";
 
 /// Removes the marker, and returns the index of the entry whose hash did not match.
-pub(crate) fn take_marker(store: &Path) -> Option<u64> {
-    let path = store.join(MARKER);
-    let index = std::fs::read_to_string(&path).ok()?;
+pub(crate) fn take_marker(peers: &Peers) -> Option<u64> {
+    let path = peers.store.join(MARKER);
+    let marker = std::fs::read_to_string(&path).ok()?;
     // If it stays, the next start fetches a snapshot that it does not need.
     let _ = std::fs::remove_file(path);
+    let (index, replacements) = marker.split_once(' ')?;
+    let counter = &peers.divergence.replacements;
+    counter.store(replacements.parse().ok()?, Ordering::Relaxed);
     index.parse().ok()
 }
 

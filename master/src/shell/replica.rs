@@ -80,6 +80,11 @@ impl ReplicaHandle {
         counted.map(|(cause, count)| (cause.name(), count))
     }
 
+    /// Returns the committed cluster version.
+    pub(crate) fn cluster_version(&self) -> u64 {
+        self.committed.lock().state.cluster_version()
+    }
+
     /// The state as this master has it, leader or not.
     pub(crate) fn committed(&self) -> Box<ClusterState> {
         self.committed.copy()
@@ -176,6 +181,15 @@ impl Listener for Receiver {
     }
 
     fn on_leader(&mut self, term: u64) {
+        let state = self.committed.copy();
+        if state.is_formed() && state.cluster_version() < tepui_state::VERSION {
+            tracing::warn!(
+                cluster_version = state.cluster_version(),
+                supported = tepui_state::VERSION,
+                "features of newer cluster versions are disabled: run `tepui master upgrade` once \
+                 all masters run this release"
+            );
+        }
         self.leading = term;
         self.peers.leader.send_replace(Some(self.own));
         self.peers.show();

@@ -502,6 +502,14 @@ pub(super) const ROWS: &[Row] = &[
         ),
     ),
     (
+        "tepui/cluster_version",
+        shown(
+            Gauge,
+            "tepui_master_cluster_version",
+            "Version of the replicated state; `tepui master upgrade` raises it.",
+        ),
+    ),
+    (
         "tepui/raft/diverged",
         shown(
             Gauge,

@@ -386,6 +386,7 @@ pub(crate) async fn fetch_again(
         ..peers.own()
     };
     let mut told = String::new();
+    tokio::time::sleep(peers.divergence.backoff()).await;
     loop {
         for (id, member) in snapshot_sources(peers, salvage).await {
             let ends = Ends {

@@ -25,7 +25,10 @@ pub(crate) mod links;
 pub(crate) mod queue;
 pub(crate) mod service;
 
-use crate::{config::Settings, shell::leadership::Board};
+use crate::{
+    config::Settings,
+    shell::{divergence, leadership::Board},
+};
 use bytes::Bytes;
 use prost::Message as _;
 use queue::{Queue, Queues};
@@ -96,6 +99,8 @@ pub(crate) struct Peers {
     pub(crate) linked: Mutex<BTreeMap<NodeId, u32>>,
     /// Taken by whoever makes the store; nobody listens afterwards.
     pub(crate) offers: mpsc::Sender<Offered>,
+    /// Whether the applied state has diverged from the leader's.
+    pub(crate) divergence: divergence::Metrics,
     /// Why this master must end.
     pub(crate) fatal: watch::Sender<Option<String>>,
     pub(crate) stop: Stop,
@@ -179,6 +184,7 @@ impl Peers {
             behind: watch::Sender::default(),
             linked: Mutex::default(),
             offers,
+            divergence: divergence::Metrics::default(),
             fatal: watch::Sender::default(),
             stop,
         })
