@@ -27,9 +27,11 @@ impl World {
     pub(crate) fn settle(&mut self) {
         self.heal();
         let healed = self.core.now;
-        // A disk that was slow may still be at it.
-        let busy = self.masters.iter().map(|it| it.body.busy_until).max();
-        let idle = busy.unwrap_or(0).max(healed);
+        // A disk fault lasts until the writes that it delayed are complete, in the log and in the state store.
+        let log_writes = self.masters.iter().map(|it| it.body.busy_until);
+        let processes = self.masters.iter().filter_map(|it| it.process.as_ref());
+        let state_writes = processes.map(|it| it.raft.rows_busy_until);
+        let idle = log_writes.chain(state_writes).fold(healed, u64::max);
         while self.leader().is_none() {
             if self.core.now > idle + LEADER_BOUND {
                 let text = format!(

@@ -45,6 +45,8 @@ pub(crate) struct Raft {
     writing: usize,
     // What waits for the rows' thread; it is at work with the first.
     pub(super) rows_queue: VecDeque<RowsWork>,
+    // When the state store completes its current write. A snapshot for a peer waits behind it.
+    pub(crate) rows_busy_until: u64,
     // Rows that have come, and who promised them, until the node says whether they are needed.
     pub(super) fetched: Option<(NodeId, RowStore)>,
 }
@@ -96,6 +98,7 @@ impl Process {
                 log_queue: VecDeque::new(),
                 writing: 0,
                 rows_queue: VecDeque::new(),
+                rows_busy_until: 0,
                 fetched: None,
             },
             committed: CommittedState::new(committed),

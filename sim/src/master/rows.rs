@@ -94,6 +94,7 @@ impl Process {
             Some(RowsWork::Send { .. }) => 0,
             None => return,
         };
+        self.raft.rows_busy_until = core.now + delay;
         body.later(core, delay, Event::RowsWritten);
     }
 
