@@ -104,26 +104,6 @@ impl World {
         }))
     }
 
-    /// The container of that command runs.
-    fn started(&mut self, sequence: u64) {
-        let event = input::ContainerEvent::Started {
-            pid: 2,
-            ip_addresses: Vec::new(),
-            data: None,
-        };
-        let container_id = format!("c{sequence}");
-        self.machine(input::Input::Container {
-            container_id,
-            event,
-        });
-    }
-
-    /// What leaves when everything that is held is written now; nothing when it has time.
-    fn flushed(&mut self) -> Option<String> {
-        self.step(Input::Flush).order?;
-        Some(said(&self.step(DONE)))
-    }
-
     fn ping(&mut self) -> String {
         self.master(master_message::Kind::Ping(link::Ping { connected: true }))
     }

@@ -111,13 +111,6 @@ pub enum Input {
     },
 }
 
-impl Input {
-    /// Whether a scheduler acknowledges a status update with it.
-    pub fn is_acknowledgement(&self) -> bool {
-        matches!(self, Input::SchedulerCall(it) if matches!(it.call, Call::Acknowledge { .. }))
-    }
-}
-
 /// A subscription (section 2.2).
 #[derive(Clone, Debug)]
 pub struct SubscribeInput {

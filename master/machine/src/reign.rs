@@ -28,7 +28,7 @@ use crate::config::Config;
 use crate::input::{ConnectionId, Input};
 use crate::machine::Machine;
 use crate::outbox::{Outbox, Round};
-use crate::output::{Author, Denied, Destination, Message, Needs, Outgoing, Output, ViewChange};
+use crate::output::{Author, Denied, Message, Needs, Outgoing, Output, ViewChange};
 use crate::survivors::Survivors;
 
 /// How much a leadership does at once.
@@ -382,13 +382,6 @@ impl Reign {
             && !is_due(self.share_at())
             && !self.is_paused()
             && !self.is_full()
-    }
-
-    /// Whether acknowledgements of this scheduler can wait for [`Reign::next_deadline`] before they are stepped. It is
-    /// behind, so what follows from them would wait for the entry that is made then in any case.
-    pub fn has_time_for(&self, scheduler: ConnectionId, now: Instant) -> bool {
-        let reader = Destination::Scheduler(scheduler);
-        self.has_time(now) && self.machine.is_reader_behind(reader)
     }
 
     /// The step with this input panicked: `source`, whose connection it came on, is closed by now.

@@ -11,7 +11,7 @@ use std::{
 };
 use tepui_master_machine::{
     input::{ConnectionId, Input},
-    rota::{QUANTUM, Rota, Turn},
+    rota::{Rota, Turn},
 };
 use tokio::sync::Semaphore;
 
@@ -36,8 +36,6 @@ enum Waits {
     Nothing,
     Control,
     Anything,
-    /// Anything but so many more acknowledgements of this connection.
-    AnythingBut(ConnectionId, usize),
 }
 
 #[derive(Debug)]
@@ -109,16 +107,7 @@ impl<C> Intake<C> {
 
     fn push(&self, source: ConnectionId, input: Input) {
         let mut inner = self.lock();
-        let wakes = match &mut inner.waits {
-            Waits::AnythingBut(quiet, left @ 1..)
-                if *quiet == source && input.is_acknowledgement() =>
-            {
-                *left -= 1;
-                false
-            }
-            Waits::Anything | Waits::AnythingBut(..) => true,
-            Waits::Nothing | Waits::Control => false,
-        };
+        let wakes = inner.waits == Waits::Anything;
         inner.rota.push(source, input);
         if wakes {
             inner.waits = Waits::Nothing;
@@ -144,16 +133,6 @@ impl<C> Intake<C> {
 
     /// The next thing to do, waiting until `deadline` at most (for ever when `None`).
     pub(crate) fn take(&self, deadline: Option<Instant>) -> Taken<C> {
-        self.take_when(Waits::Anything, deadline)
-    }
-
-    /// As [`Intake::take`], but acknowledgements of one connection may lie until the deadline, as many as one turn
-    /// takes: to be woken for each costs more than all that it says.
-    pub(crate) fn take_at_leisure(&self, quiet: ConnectionId, deadline: Instant) -> Taken<C> {
-        self.take_when(Waits::AnythingBut(quiet, QUANTUM), Some(deadline))
-    }
-
-    fn take_when(&self, waits: Waits, deadline: Option<Instant>) -> Taken<C> {
         let mut inner = self.lock();
         loop {
             if let Some(control) = inner.control.pop_front() {
@@ -162,7 +141,7 @@ impl<C> Intake<C> {
             if let Some(turn) = inner.rota.turn() {
                 return Taken::of(turn);
             }
-            match self.wait(inner, waits, deadline) {
+            match self.wait(inner, Waits::Anything, deadline) {
                 Some(woken) => inner = woken,
                 None => return Taken::Timeout,
             }
@@ -280,10 +259,7 @@ impl<C> Drop for Producer<C> {
 mod tests {
     use super::*;
     use std::{future::Future, task::Poll, time::Duration};
-    use tepui_master_machine::{
-        input::{SchedulerCall, Slice, StreamRef},
-        model::{call::Call, id::Uuid},
-    };
+    use tepui_master_machine::rota::QUANTUM;
 
     /// Connection and number of inputs of a turn.
     fn turn(taken: Taken<u32>) -> (u64, usize) {
@@ -306,36 +282,6 @@ mod tests {
         assert_eq!(turn(intake.take(None)), (1, 1));
         let soon = Instant::now() + Duration::from_millis(1);
         assert!(matches!(intake.take(Some(soon)), Taken::Timeout));
-    }
-
-    #[test]
-    fn acknowledgements_of_one_connection_wake_nobody_until_they_fill_a_turn() {
-        let acknowledgement = || {
-            Input::SchedulerCall(SchedulerCall {
-                reply: None,
-                framework_id: "f".into(),
-                stream: StreamRef::Header(None),
-                principal: None,
-                call: Call::Acknowledge {
-                    agent_id: "a".into(),
-                    task_id: "t".into(),
-                    uuid: Uuid([1; 16]),
-                },
-                slice: Slice::default(),
-            })
-        };
-        let (quiet, other) = (ConnectionId(1), ConnectionId(2));
-        let wakes = |source, inputs: Vec<Input>| {
-            let intake = Intake::<u32>::new();
-            let _producer = intake.connect(source, Class::Client);
-            intake.lock().waits = Waits::AnythingBut(quiet, QUANTUM);
-            inputs.into_iter().for_each(|it| intake.push(source, it));
-            intake.lock().waits == Waits::Nothing
-        };
-        assert!(!wakes(quiet, vec![acknowledgement(); QUANTUM]));
-        assert!(wakes(quiet, vec![acknowledgement(); QUANTUM + 1]));
-        assert!(wakes(quiet, vec![Input::Tick]));
-        assert!(wakes(other, vec![acknowledgement()]));
     }
 
     #[tokio::test]

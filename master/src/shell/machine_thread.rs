@@ -198,7 +198,6 @@ pub(crate) fn run(parts: Parts) {
         failed_ticks: 0,
         filters_at: (clock.now(), false),
         audit: Audit::new(clock.began),
-        acknowledger: None,
     };
     let mut reign: Option<Reign> = None;
     loop {
@@ -230,8 +229,6 @@ struct MachineThread {
     /// When declined offers may be counted again, and whether that is due then.
     filters_at: (Instant, bool),
     audit: Audit,
-    /// Who has acknowledged an update last, and is likely to be the next.
-    acknowledger: Option<ConnectionId>,
 }
 
 impl MachineThread {
@@ -265,11 +262,9 @@ impl MachineThread {
         let deadline = [reign.next_deadline(), counts_at];
         let deadline = deadline.into_iter().flatten().min();
         let deadline = deadline.map(|at| self.clock.system(at));
-        let has_time = |it: &ConnectionId| reign.has_time_for(*it, self.clock.now());
-        let mut next = match (paused, self.acknowledger.filter(has_time).zip(deadline)) {
-            (true, _) => self.parts.intake.take_control(None).map(Taken::Control),
-            (false, Some((quiet, at))) => Some(self.parts.intake.take_at_leisure(quiet, at)),
-            (false, None) => Some(self.parts.intake.take(deadline)),
+        let mut next = match paused {
+            true => self.parts.intake.take_control(None).map(Taken::Control),
+            false => Some(self.parts.intake.take(deadline)),
         };
         while let Some(taken) = next.take() {
             match taken {
@@ -281,9 +276,6 @@ impl MachineThread {
                 }
                 Taken::Timeout => {}
                 Taken::Inputs { source, inputs } => {
-                    if inputs.last().is_some_and(Input::is_acknowledgement) {
-                        self.acknowledger = Some(source);
-                    }
                     if let Some(reign) = slot {
                         self.step_all(reign, source, inputs);
                     }
