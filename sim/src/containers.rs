@@ -100,6 +100,7 @@ impl Containers {
             ContainerCommand::Kill { container_id, .. } => match self.all.get_mut(&container_id) {
                 Some(it) if !matches!(it.state, State::Over { .. }) => {
                     it.killed = true;
+                    core.checkers.lives.kill_ordered(&container_id);
                     // Who does not listen to TERM gets KILL from the agent.
                     let by_agent = core.random.chance(500);
                     let coming = Coming {
@@ -130,6 +131,8 @@ impl Containers {
     }
 
     fn launch(&mut self, core: &mut Core, agent: usize, launch: &Launch) -> Option<Coming> {
+        let lives = &mut core.checkers.lives;
+        lives.launched_under(&launch.container_id, &launch.agent_id);
         let id = launch.container_id.clone();
         if self.all.contains_key(&id) {
             // The machine may repeat itself.

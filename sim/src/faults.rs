@@ -309,7 +309,11 @@ impl World {
             .map(|it| it.raft.node().members().clone());
         let Some(members) = members else { return };
         let old = self.masters[master].body.id;
-        if !members.voters.contains(&old) || !members.voters_outgoing.is_empty() {
+        // A replacement is complete when every master has left the joint configuration. Until then
+        // the replaced disk counts toward a quorum, and a second loss is more than Raft tolerates.
+        let mut processes = self.masters.iter().filter_map(|it| it.process.as_ref());
+        let is_joint = processes.any(|it| !it.raft.node().members().voters_outgoing.is_empty());
+        if !members.voters.contains(&old) || is_joint {
             return;
         }
         self.next_node += 1;

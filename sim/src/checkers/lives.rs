@@ -27,9 +27,30 @@ pub struct Lives {
     living: BTreeMap<usize, BTreeSet<String>>,
     // Executors that live on each agent, with their frameworks.
     executors: BTreeMap<usize, BTreeMap<String, String>>,
+    // The agent id under which each container was launched.
+    agent_ids: BTreeMap<String, String>,
+    // Containers that their agent has ordered to be killed.
+    killing: BTreeSet<String>,
 }
 
 impl Lives {
+    /// Records the id that the agent had when it launched the container.
+    pub fn launched_under(&mut self, container: &str, agent_id: &str) {
+        self.agent_ids
+            .insert(container.to_owned(), agent_id.to_owned());
+    }
+
+    /// Records that the agent is killing the container.
+    pub fn kill_ordered(&mut self, container: &str) {
+        self.killing.insert(container.to_owned());
+    }
+
+    /// Returns whether `old` is being killed and belongs to another id of the agent than `new`. The
+    /// master frees the resources of a replaced id at once, as it does for a removed framework.
+    fn is_superseded(&self, old: &str, new: &str) -> bool {
+        self.killing.contains(old) && self.agent_ids.get(old) != self.agent_ids.get(new)
+    }
+
     /// An agent launches a container for a task.
     pub fn launched(
         &mut self,
@@ -82,13 +103,20 @@ impl Lives {
             ended: None,
         };
         self.lives.insert(task.to_owned(), life);
-        let living = self.living.entry(agent).or_default();
-        living.insert(task.to_owned());
+        self.living
+            .entry(agent)
+            .or_default()
+            .insert(task.to_owned());
+        let living = &self.living[&agent];
         let executors = self.executors.get(&agent).into_iter().flatten();
         let executors = executors.filter(|(_, of)| !tasks.is_removed(of)).count() as i64;
         let (mut cpus, mut mem) = (executors * EXECUTOR_CPUS, executors * EXECUTOR_MEM);
         let mut ports = BTreeSet::new();
-        for other in living.iter() {
+        for other in living {
+            let life = self.lives.get(other);
+            if life.is_some_and(|it| self.is_superseded(&it.container, container)) {
+                continue;
+            }
             // As in Mesos, what a removed framework held is free at once, and its tasks die as
             // soon as their agent hears of it.
             let Some(it) = tasks
@@ -172,5 +200,23 @@ impl Lives {
     /// Whether no task ever lived.
     pub fn is_empty(&self) -> bool {
         self.lives.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dying_container_of_another_agent_id_is_superseded() {
+        let mut lives = Lives::default();
+        for (container, agent_id) in [("old", "S0"), ("sibling", "S1"), ("new", "S1")] {
+            lives.launched_under(container, agent_id);
+        }
+        assert!(!lives.is_superseded("old", "new"));
+        lives.kill_ordered("old");
+        lives.kill_ordered("sibling");
+        assert!(lives.is_superseded("old", "new"));
+        assert!(!lives.is_superseded("sibling", "new"));
     }
 }
