@@ -609,6 +609,9 @@ impl Framework {
                 if let Some(process) = &mut self.process {
                     process.changing = process.changing.saturating_sub(1);
                     match taken {
+                        true if wants.roles.is_empty() => {
+                            process.taken.suppressed = wants.suppressed;
+                        }
                         true => process.taken = wants,
                         // It tries again.
                         false => process.suppressed = process.taken.suppressed,
@@ -675,7 +678,8 @@ impl Framework {
             false => machine::call::suppress(Vec::new()),
         };
         let wants = Wants {
-            roles: process.taken.roles.clone(),
+            // Unchanged. An UPDATE_FRAMEWORK that is still queued may replace them before this call.
+            roles: Vec::new(),
             suppressed: !process.suppressed,
         };
         note!(core, self.host(), "sends {}", call.r#type().as_str_name());
