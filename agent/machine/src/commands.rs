@@ -75,10 +75,14 @@ impl Machine {
             }
             Some(command::Kind::ShutdownExecutor(it)) => {
                 let key = (it.framework_id, it.executor_id);
+                let task = self.knowledge.tasks.get(&key);
+                let is_command_task = task.is_some_and(|it| !it.launched.under_executor);
                 match self.knowledge.custom(&key) {
                     Some(_) => self.shut_down_executor(&key),
                     // A command task is an executor of its own, named like the task.
-                    None => self.kill(&key, None),
+                    None if is_command_task => self.kill(&key, None),
+                    // The executor has exited already. Its id names no task to report on.
+                    None => {}
                 }
             }
             Some(command::Kind::ApplyOperation(it)) => self.apply_operation(it),
