@@ -260,7 +260,11 @@ async fn volumes_are_mounted_nowhere_but_in_the_sandbox() {
     fs::write(volume.join("own"), "").expect("write");
     let command = format!("ls {}", outside.display());
     let mut started = 0;
-    for round in 0..20 {
+    // Most launches lose the race against the swapper and are rejected.
+    for round in 0..1000 {
+        if round >= 20 && started > 0 {
+            break;
+        }
         let mut spec = world.spec(Kind::Process, &format!("swap{round}"), &command);
         spec.user = Some("nobody".into());
         spec.volumes = vec![(volume.clone(), "d/v".into(), false)];
