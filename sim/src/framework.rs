@@ -239,6 +239,8 @@ struct Process {
     taken: Wants,
     /// Calls that change it and are not answered.
     changing: usize,
+    /// Whether such a call was sent while events were unread, so that they may predate it.
+    changed_while_slow: bool,
 }
 
 /// A framework.
@@ -389,6 +391,7 @@ impl Framework {
             roles: wants.roles.iter().cloned().collect(),
             taken: wants,
             changing: 0,
+            changed_while_slow: false,
         });
         match self.ours {
             true => self.later(core, 0, Event::Alarm(u64::MAX)),
@@ -594,7 +597,8 @@ impl Framework {
             }
             About::Kill(task) if taken => {
                 // One that is away was not told.
-                let is_there = |it: &&mut Known| it.state != Some(TaskState::TaskUnreachable);
+                let is_there =
+                    |it: &&mut Known| it.kill && it.state != Some(TaskState::TaskUnreachable);
                 if let Some(known) = self.store.tasks.get_mut(&task).filter(is_there) {
                     known.kill_taken = true;
                     core.checkers.tasks.kill_taken(&task);
@@ -691,6 +695,7 @@ impl Framework {
             process.roles.extend(wants.roles.iter().cloned());
             (process.muted, process.suppressed) = (false, wants.suppressed);
             process.changing += 1;
+            process.changed_while_slow |= self.slow;
         }
         self.call(core, call, About::Change(wants));
     }
@@ -870,6 +875,9 @@ impl Framework {
     /// Hears what there is to hear; no events while it does not read.
     fn listen(&mut self, core: &mut Core) {
         self.hear_all(core);
+        if let Some(process) = &mut self.process {
+            process.changed_while_slow &= self.slow;
+        }
         if self.reign.is_some() {
             // What was answered makes room for more.
             self.say(core);
@@ -979,6 +987,7 @@ impl Framework {
         if let Some(process) = &mut self.process
             && self.ours
             && process.changing == 0
+            && !process.changed_while_slow
         {
             // The session says what it said before.
             process.muted = process.taken.suppressed;

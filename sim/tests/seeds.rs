@@ -41,6 +41,18 @@ fn no_run_of_a_job_is_lost_or_doubled_under_the_first_seeds() {
     seeds(1..=3, Size::Jobs);
 }
 
+#[test]
+fn a_kill_that_is_answered_with_task_unknown_need_not_take_effect() {
+    let outcome = run(Plan::draw(8309430, Size::Small), Looking::FAST);
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}
+
+#[test]
+fn a_slow_framework_may_read_offers_that_predate_its_suppress() {
+    let outcome = run(Plan::draw(8309173, Size::Small), Looking::FAST);
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}
+
 fn scenarios(which: impl Fn(usize) -> bool) {
     let all = scenarios::ALL.iter().enumerate();
     for (_, scenario) in all.filter(|(number, _)| which(*number)) {

@@ -30,7 +30,11 @@ impl Framework {
         let over = crate::checkers::updates::ends(state) || state == TaskState::TaskUnknown;
         if let Some(known) = self.store.tasks.get_mut(&task) {
             known.state = Some(state);
-            if matches!(state, TaskState::TaskUnreachable | TaskState::TaskLost) {
+            // A KILL without an agent id gets TASK_UNKNOWN while the agent is unreachable.
+            if matches!(
+                state,
+                TaskState::TaskUnreachable | TaskState::TaskLost | TaskState::TaskUnknown
+            ) {
                 known.kill_taken = false;
                 core.checkers.tasks.kill_void(&task);
             }
