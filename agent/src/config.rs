@@ -29,10 +29,10 @@ use tepui_server::{
     },
     flags::{Parsed, Start, value::Secret},
     named,
-    problems::Problems,
+    startup_errors::Problems,
     proto::mesos::v1::DeviceWhitelist,
     reload::{Live, Reload},
-    rules,
+    acl_file,
     system::{is_local, own_hostname, own_ip},
     tls::{self, Tls},
     version,
@@ -181,7 +181,7 @@ impl Settings {
         let (own, files) = (flags.clone(), flags.credential.iter().cloned().collect());
         let authorization = reload.live("--credential", files, move || authorization(&own));
         let authority = accounts.live(&reload);
-        let rules = rules::live(flags.acls.as_ref(), Operators::Everybody, &reload);
+        let rules = acl_file::live(flags.acls.as_ref(), Operators::Everybody, &reload);
         Settings {
             listen: SocketAddr::new(flags.ip, flags.port),
             masters: wrong.or(masters, Detector::Named(Vec::new())),
@@ -335,9 +335,9 @@ impl Settings {
             }
             _ => (self.work_dir.join("runtime"), true),
         };
-        let owner = containerizer::owner::of(&self.work_dir)?;
+        let owner = containerizer::ownership_label::of(&self.work_dir)?;
         let mut config = containerizer::Config::new(runtime_dir, owner);
-        config.legacy_owner = containerizer::owner::read_legacy(&self.work_dir)?;
+        config.legacy_owner = containerizer::ownership_label::read_legacy(&self.work_dir)?;
         config.in_memory = in_memory;
         config.hostname = Some(identity.hostname.clone());
         let enable_cfs = flags.cgroups_enable_cfs;

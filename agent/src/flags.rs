@@ -9,7 +9,7 @@ use tepui_server::{
     flags,
     flags::{Absent, Installation, Original, Table, value::Secret},
     proto::mesos::v1::{DeviceWhitelist, DomainInfo},
-    rules::Source,
+    acl_file::Source,
 };
 
 flags! {

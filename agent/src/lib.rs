@@ -14,8 +14,8 @@
 
 mod checkpoint;
 mod config;
-mod doors;
-mod endpoints;
+mod api;
+mod render;
 mod flag_values;
 mod flags;
 #[doc(hidden)]
@@ -26,8 +26,8 @@ mod shell;
 use crate::{
     checkpoint::Log,
     config::{Identity, Settings},
-    doors::{
-        app::{App, Shared},
+    api::{
+        context::{App, Shared},
         metrics::Counters,
     },
     flag_values::Recover,
@@ -40,8 +40,8 @@ use crate::{
         gc::Collector,
         machine_thread::{self, Inbox, Outlets},
         master_links::Links,
-        meter::Meter,
-        spec::Context,
+        usage_reporter::Meter,
+        container_spec::Context,
         volumes::Volumes,
     },
 };
@@ -54,13 +54,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tepui_agent_machine::{Machine, gate::Gate, input::Input};
+use tepui_agent_machine::{Machine, checkpoint_barrier::Gate, input::Input};
 use tepui_containerizer::{Containerizer, Kind};
 use tepui_server::{
     files::Files,
     listener::{Listener, Stop},
     logging, named,
-    problems::Problems,
+    startup_errors::Problems,
     startup, tls,
 };
 use tokio::{
@@ -210,7 +210,7 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
 
     let files = Files::new();
     if let Some(log) = logging::file(TABLE.binary, &settings.start.common) {
-        files.attach(doors::LOG, log);
+        files.attach(api::LOG, log);
     }
     let collector = Arc::new(Collector::new(&settings, files.clone()));
     let (scanned, live) = (collector.clone(), expected.clone());
@@ -282,7 +282,7 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
         },
     ));
     tasks.push(tokio::spawn(note_master(links.clone(), app.clone())).abort_handle());
-    let router = doors::router(app);
+    let router = api::router(app);
     links.readers.serve(router.clone());
     let server = tokio::spawn(listener.serve(router, stop.clone()));
     if let Err(error) = containers.recover(&expected).await {

@@ -1,6 +1,6 @@
 //! The agent's binary with real sockets and real processes, against a stand-in master.
 
-mod world;
+mod support;
 
 use serde_json::json;
 use std::{
@@ -13,7 +13,7 @@ use tepui_agent_machine::model::{
     task::is_terminal,
     wire::{self, TaskState, task_status::Reason, task_status::Source},
 };
-use world::{Agent, FRAMEWORK, Master, PATIENCE, Task};
+use support::{Agent, FRAMEWORK, Master, PATIENCE, Task};
 
 /// Polls a condition that no message tells of.
 async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {

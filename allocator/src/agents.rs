@@ -1,6 +1,6 @@
 //! Agents: what they have, what of it is given away, and who need not be asked about the rest.
 
-use crate::{amounts::Amounts, bits::Bits, decide::LONG, filters::AgentFilters};
+use crate::{amounts::Amounts, bitset::Bits, offer_selection::LONG, filters::AgentFilters};
 use std::sync::Arc;
 use tepui_model::{
     AgentId, FrameworkId, Resource, Resources, Role,

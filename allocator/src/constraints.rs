@@ -12,8 +12,8 @@ use regex_automata::{
 use tepui_model::{
     Role,
     attribute::AttributeValue,
-    expression::admit,
-    text::{MAX_NAME, cut},
+    bounded_regex::admit,
+    truncate::{MAX_NAME, cut},
     wire::scheduler::{
         AttributeConstraint, OfferConstraints,
         attribute_constraint::{

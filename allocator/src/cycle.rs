@@ -9,11 +9,11 @@ use crate::{
     agents::Stock,
     allocator::Allocator,
     amounts::{Amounts, Dimensions},
-    bits::{Besides, Bits},
-    decide::{LONG, Lot, NoReport, Verdict},
+    bitset::{Besides, Bits},
+    offer_selection::{LONG, Lot, NoReport, Verdict},
     frameworks::Rules,
-    holdings::Counted,
-    turns::{Order, Place, Queue},
+    allocations::Counted,
+    agent_order::{Order, Place, Queue},
 };
 use std::sync::Arc;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};

@@ -8,9 +8,9 @@ use crate::{
     agents::Agent,
     allocator::Allocator,
     amounts::Amounts,
-    bits::Bits,
+    bitset::Bits,
     cycle::{Allotment, quantities},
-    decide::{Lot, Verdict},
+    offer_selection::{Lot, Verdict},
     quota::Binding,
 };
 use std::collections::BTreeMap;

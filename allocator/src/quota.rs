@@ -14,7 +14,7 @@
 
 use crate::{
     amounts::{Amounts, Dimensions},
-    holdings::Change,
+    allocations::Change,
     options::Quota,
 };
 use std::collections::BTreeMap;

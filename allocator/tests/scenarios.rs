@@ -4,7 +4,7 @@
 //! Lines that start with `#` are comments, lines that start with `->` are answers.
 
 mod oracle;
-mod world;
+mod harness;
 
 use std::{fs, path::Path};
 
@@ -34,7 +34,7 @@ fn scenarios_give_what_their_files_say() {
 
 fn run(text: &str) -> String {
     let options = text.lines().find(|it| it.starts_with("options"));
-    let mut world = world::World::new(options.unwrap_or("options"), 1);
+    let mut world = harness::World::new(options.unwrap_or("options"), 1);
     let mut output = String::new();
     for line in text.lines().filter(|it| !it.starts_with("->")) {
         output.push_str(line);

@@ -6,7 +6,7 @@
 //! committed (the newest thousand of them). The floor is what no implementation could save: a round trip to a peer and a synced
 //! append, with as many masters syncing to the same disk at once.
 
-use crate::{ask, cluster::Masters, floor, harness::statistics::quantile_of_times};
+use crate::{http_client, cluster::Masters, baseline, harness::statistics::quantile_of_times};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{
@@ -44,8 +44,8 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     let bytes = options.bytes as usize;
     // Written once before it is measured, so that a leader is there and connections are open.
     write_all(&addresses, 1, bytes, Duration::from_millis(500)).await?;
-    let sync = floor::concurrent_appends(folder.path(), bytes, 300, options.masters.into())?;
-    let round_trip = floor::round_trip(2000)?;
+    let sync = baseline::concurrent_appends(folder.path(), bytes, 300, options.masters.into())?;
+    let round_trip = baseline::round_trip(2000)?;
     let floor = sync + round_trip;
     let mut rounds = Vec::new();
     for writers in &options.writers {
@@ -59,13 +59,13 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
             Duration::from_secs(options.seconds) / 10,
         )
         .await?;
-        let leader = addresses[ask::leader(&addresses).await?];
-        let before = ask::metrics(leader).await?;
+        let leader = addresses[http_client::leader(&addresses).await?];
+        let before = http_client::metrics(leader).await?;
         let began = Instant::now();
         let time = Duration::from_secs(options.seconds);
         let times = write_all(&addresses, *writers, bytes, time).await?;
         let took = began.elapsed().as_secs_f64();
-        let after = ask::metrics(leader).await?;
+        let after = http_client::metrics(leader).await?;
         let since = |name: &str| -> Result<f64> {
             let both = after.get(name).zip(before.get(name));
             let (after, before) = both.with_context(|| format!("the master lacks {name}"))?;

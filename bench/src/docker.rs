@@ -3,7 +3,7 @@
 //! Bare launches and launches through the agent alternate on the same engine in the same
 //! run, so that the engine's mood is in both.
 
-use crate::{cluster, cpu, floor::median};
+use crate::{cluster, cpu, baseline::median};
 use anyhow::{Context, Result, bail};
 use bollard::{
     Docker,

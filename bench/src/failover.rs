@@ -7,7 +7,7 @@
 //! priority: in a cluster they are on other machines.
 
 use crate::{
-    ask,
+    http_client,
     cluster::Masters,
     cpu,
     harness::statistics::quantile_of_times,
@@ -139,7 +139,7 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
     let first = watched.wait_for(|it| it.subscriptions > 0);
     let port = tokio::time::timeout(PATIENCE, first).await??.port;
     let leader = index_of(&addresses, port)?;
-    let formed = ask::term(&addresses).await?;
+    let formed = http_client::term(&addresses).await?;
     let empty = memory(&masters, leader)?;
 
     for index in 0..agents {
@@ -177,7 +177,7 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
     )
     .await?;
     let busy = settled(&masters, leader, progress).await?;
-    let filled = ask::term(&addresses).await?;
+    let filled = http_client::term(&addresses).await?;
 
     let (mut gaps, mut silences) = (Vec::new(), Vec::new());
     let mut returns = Vec::new();
@@ -198,14 +198,14 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
             count,
         )
         .await?;
-        let leader = ask::leader(&addresses).await?;
+        let leader = http_client::leader(&addresses).await?;
         let attached = counters.attached.load(Ordering::Relaxed);
         let bytes_before = counters.attach_bytes.load(Ordering::Relaxed);
         let unchanged_before = counters.unchanged.load(Ordering::Relaxed);
         let subscriptions = watched.borrow().subscriptions;
         let died = Instant::now();
         if options.planned {
-            ask::transfer(addresses[leader]).await?;
+            http_client::transfer(addresses[leader]).await?;
         } else {
             masters.kill(leader);
         }
@@ -356,7 +356,7 @@ async fn reach(
 async fn follows(address: SocketAddr) -> Result<()> {
     let started = Instant::now();
     loop {
-        if let Ok(true) = ask::knows_leader(address).await {
+        if let Ok(true) = http_client::knows_leader(address).await {
             return Ok(());
         }
         if started.elapsed() > PATIENCE {

@@ -1,9 +1,9 @@
 //! `tepui-bench launch`: the rate at which launches become acknowledged RUNNING.
 
 use crate::{
-    ask,
+    http_client,
     cluster::Masters,
-    cpu, floor,
+    cpu, baseline,
     noop_agent::{Agent, Connections, Counters, Ending, Kind},
 };
 use anyhow::{Context, Result, bail};
@@ -112,7 +112,7 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
         });
     }
 
-    let term = ask::term(&masters).await.unwrap_or_default();
+    let term = http_client::term(&masters).await.unwrap_or_default();
     let measured = async {
         progress.set_message("warm-up");
         tokio::time::sleep(Duration::from_secs(options.seconds.div_ceil(10))).await;
@@ -130,7 +130,7 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     let (before, after) = unbroken(&mut workload, measured).await??;
     workload.shutdown().await;
     progress.finish_and_clear();
-    let changes = ask::term(&masters).await.unwrap_or_default() - term;
+    let changes = http_client::term(&masters).await.unwrap_or_default() - term;
 
     let time = after.at.duration_since(before.at).as_secs_f64();
     let launches = after.running - before.running;
@@ -140,8 +140,8 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     let accepts = after.accepts - before.accepts;
     let per_launch = |used: Duration| used.as_secs_f64() * 1e6 / launches as f64;
     let bytes = example_task().encoded_len();
-    let append = floor::synced_append(folder.path(), bytes * options.tasks_per_accept, 200)?;
-    let round_trip = floor::round_trip(2000)?;
+    let append = baseline::synced_append(folder.path(), bytes * options.tasks_per_accept, 200)?;
+    let round_trip = baseline::round_trip(2000)?;
     let mut largest = None;
     for id in started.iter().flat_map(Masters::ids) {
         largest = largest.max(Some(cpu::private_memory(id)?));

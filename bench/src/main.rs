@@ -6,24 +6,24 @@
 //! to read the results.
 
 mod allocator;
-mod ask;
+mod http_client;
 mod cluster;
 mod commit;
 mod cpu;
 mod docker;
 mod failover;
-mod floor;
+mod baseline;
 mod harness;
-mod isolated;
+mod baseline_isolated;
 mod large_state;
 mod launch;
-mod live;
+mod cluster_workloads;
 mod noop_agent;
 mod replay;
 mod snapshot;
-mod spawns;
+mod baseline_spawn;
 mod system_calls;
-mod tour;
+mod suite;
 mod trace;
 
 use clap::{Parser, Subcommand};
@@ -54,7 +54,7 @@ enum Command {
     /// Writes a page of results, as HTML
     Report(page::Options),
     /// Runs the workloads for some minutes and writes a page of what they gave
-    Tour(tour::Options),
+    Tour(suite::Options),
     /// Draws a trace of jobs, for the workload `trace`
     GenerateTrace(trace::Options),
     /// Drives the allocator alone from JSON lines
@@ -76,7 +76,7 @@ enum Command {
 
 /// Everything that `run` can run.
 fn workloads() -> Vec<&'static Workload> {
-    [allocator::ALL, live::ALL].concat()
+    [allocator::ALL, cluster_workloads::ALL].concat()
 }
 
 fn main() {
@@ -106,7 +106,7 @@ fn run(arguments: Arguments) -> anyhow::Result<i32> {
             page::run(&options)?;
             0
         }
-        Command::Tour(options) => tour::run(&workloads(), &options)?,
+        Command::Tour(options) => suite::run(&workloads(), &options)?,
         Command::GenerateTrace(options) => {
             trace::generate(&options)?;
             0

@@ -5,7 +5,7 @@
 //! write takes is what others notice of the snapshot.
 
 use crate::{
-    ask,
+    http_client,
     cluster::{self, Process},
     cpu,
     harness::statistics::quantile_of_times,
@@ -58,7 +58,7 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     let raft = cluster::free_address()?;
     let leader = cluster::start_master(folder.path(), &home, raft, &[]).await?;
     let leads = async {
-        while ask::leader(&[leader.address]).await.is_err() {
+        while http_client::leader(&[leader.address]).await.is_err() {
             tokio::time::sleep(LOOK).await;
         }
     };
@@ -125,7 +125,7 @@ async fn until_it_votes(leader: &Process, other: &Process) -> Result<(u64, u64)>
     loop {
         peaks.0 = peaks.0.max(cpu::private_memory(leader.id())?);
         peaks.1 = peaks.1.max(cpu::private_memory(other.id())?);
-        let (_, list) = ask::request(leader.address, "GET", "/tepui/v1/masters", "").await?;
+        let (_, list) = http_client::request(leader.address, "GET", "/tepui/v1/masters", "").await?;
         let list: Value = serde_json::from_str(&list)?;
         let masters = list["masters"].as_array().into_iter().flatten();
         if masters.filter(|it| it["votes"] == true).count() == 2 {

@@ -19,22 +19,22 @@
 
 mod error;
 mod list;
-mod make;
+mod create;
 mod merge;
-mod modes;
+mod permissions;
 mod open;
 mod pin;
 mod remove;
-mod rights;
+mod credentials;
 mod usage;
 mod walk;
 
 pub use error::Error;
 pub use list::{Entry, MAX_ENTRIES};
-pub use modes::{keep_private, private_folder, shared_folder};
+pub use permissions::{keep_private, private_folder, shared_folder};
 pub use pin::Pin;
 pub use remove::remove_all;
-pub use rights::Rights;
+pub use credentials::Rights;
 
 use rustix::{
     fs::{self, CWD, Mode, OFlags, Stat},

@@ -1,6 +1,6 @@
 //! Masters as people write them, and as other programs print them.
 
-use crate::problem::Kind;
+use crate::exit_code::Kind;
 use anyhow::Result;
 use std::net::Ipv6Addr;
 

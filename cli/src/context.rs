@@ -1,10 +1,10 @@
 //! What every command gets besides its own options: the cluster, the account, how to answer.
 
 use crate::{
-    accounts::Account,
+    credentials::Account,
     address,
     contexts::{self, Saved},
-    problem::Kind,
+    exit_code::Kind,
     tls,
 };
 use anyhow::{Context as _, Result};

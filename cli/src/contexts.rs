@@ -11,7 +11,7 @@
 //! confirm = true
 //! ```
 
-use crate::problem::Kind;
+use crate::exit_code::Kind;
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 use std::{

@@ -8,7 +8,7 @@ use crate::{
         columns::List,
         pages::{Question, quoted},
     },
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use serde_json::Value;

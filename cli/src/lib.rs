@@ -15,32 +15,32 @@
 //! - Standard output carries results only, so that `--json` can be piped. Fields are added to it and never
 //!   taken away; `tests/golden/commands.txt` has them.
 
-mod accounts;
+mod credentials;
 mod address;
-mod asking;
-mod clock;
+mod confirm;
+mod time_format;
 mod commands;
-mod completing;
+mod completion;
 mod context;
 mod contexts;
-mod described;
-mod habits;
+mod spec_file;
+mod aliases;
 mod ids;
 mod lists;
 mod output;
-mod problem;
+mod exit_code;
 mod sandbox;
-mod schedulers;
+mod scheduler_client;
 mod sizes;
 mod tls;
-mod variables;
-mod waiting;
+mod env_vars;
+mod pending_reason;
 
 pub use context::{Access, Context};
 
 use clap::{Parser, Subcommand};
 use context::Global;
-use problem::Kind;
+use exit_code::Kind;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 /// What programs go by.
@@ -146,7 +146,7 @@ enum Command {
 
 /// Parses the command line, runs the command, prints its error.
 pub fn main() -> ExitCode {
-    let arguments = match habits::parse(std::env::args_os().collect()) {
+    let arguments = match aliases::parse(std::env::args_os().collect()) {
         Ok(arguments) => arguments,
         Err(said) => {
             eprintln!("tepui: {said}");
@@ -170,7 +170,7 @@ pub fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) if is_unread(&error) => ExitCode::from(UNREAD),
         Err(error) => {
-            eprintln!("tepui: {}", problem::text(&error));
+            eprintln!("tepui: {}", exit_code::text(&error));
             Kind::of(&error).map_or(ExitCode::FAILURE, |it| ExitCode::from(it.status()))
         }
     }
@@ -185,9 +185,9 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             commands::master::run(&global.alone()?, options).await
         }
         Command::Context(options) => commands::context::run(global, options),
-        Command::Completions { shell } => commands::shell::completions(shell),
-        Command::Complete { words } => commands::shell::complete(&words).await,
-        Command::Manual { folder } => commands::shell::manual(&folder),
+        Command::Completions { shell } => commands::completions::completions(shell),
+        Command::Complete { words } => commands::completions::complete(&words).await,
+        Command::Manual { folder } => commands::completions::manual(&folder),
         Command::Hello => commands::service::hello::serve().await,
         Command::Exec { .. } => {
             let text = "exec: commands within tasks come with a later release; `tepui logs -f` follows a task";

@@ -7,7 +7,7 @@
 //! that every command understands (`ids`), and the last column goes on in the next line. Elsewhere
 //! nothing is left out.
 
-use crate::{Context, clock, ids};
+use crate::{Context, time_format, ids};
 use comfy_table::{Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Table, presets};
 use serde_json::Value;
 use std::{
@@ -317,7 +317,7 @@ pub(crate) fn age(since: Option<f64>) -> String {
     let Some(since) = since.filter(|it| *it > 0.0) else {
         return String::new();
     };
-    length(clock::now() - since)
+    length(time_format::now() - since)
 }
 
 /// So many seconds, as [`age`] has them.
@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn ages_are_short() {
-        let now = clock::now();
+        let now = time_format::now();
         for (seconds, shown) in [(0.5, "0s"), (119.5, "119s"), (150.0, "2m"), (4e5, "4d")] {
             assert_eq!(age(Some(now - seconds)), shown);
         }

@@ -1,6 +1,6 @@
 //! How masters and agents that speak TLS are known.
 
-use crate::{contexts::Saved, problem::Kind};
+use crate::{contexts::Saved, exit_code::Kind};
 use anyhow::{Context as _, Result};
 use clap::builder::TypedValueParser as _;
 use std::path::PathBuf;

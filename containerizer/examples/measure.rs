@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_containerizer::{
-    Amounts, Config, ContainerEvent, ContainerSpec, Containerizer, Kind, ProcessConfig, owner,
+    Amounts, Config, ContainerEvent, ContainerSpec, Containerizer, Kind, ProcessConfig, ownership_label,
     sandbox,
 };
 use tepui_model::wire;
@@ -34,7 +34,7 @@ async fn main() {
 
 async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
     let work = tempfile::tempdir().expect("a temporary directory");
-    let owner = owner::of(work.path()).expect("owner");
+    let owner = ownership_label::of(work.path()).expect("owner");
     let mut config = Config::new(work.path().join("containers"), owner);
     config.docker = None;
     let mut process = ProcessConfig {

@@ -26,7 +26,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use tepui_beneath::Beneath;
-use tepui_model::text::{MAX_NAME, cut};
+use tepui_model::truncate::{MAX_NAME, cut};
 
 /// What is unpacked, by its name alone. The content says how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,7 +166,7 @@ impl Writer<'_> {
                             ..=MAX_WAITING => Ok(()),
                             _ => Err(format!(
                                 "more than {} of hard links before their files",
-                                crate::text::bytes(MAX_WAITING as u64)
+                                crate::messages::bytes(MAX_WAITING as u64)
                             )),
                         }
                     }
@@ -303,7 +303,7 @@ impl Writer<'_> {
             if self.bytes > self.to.max_bytes {
                 return Err(format!(
                     "unpacks to more than the limit of {}",
-                    crate::text::bytes(self.to.max_bytes)
+                    crate::messages::bytes(self.to.max_bytes)
                 ));
             }
             // Holes stay holes.
@@ -503,7 +503,7 @@ fn text(error: io::Error) -> String {
     match packed {
         Some(xz2::stream::Error::MemLimit) => format!(
             "it cannot be unpacked with {} of memory: pack it with `xz -9` at most",
-            crate::text::bytes(MAX_MEMORY)
+            crate::messages::bytes(MAX_MEMORY)
         ),
         _ => error.to_string(),
     }

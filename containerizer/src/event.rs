@@ -1,6 +1,6 @@
 //! What the containerizer tells the agent.
 
-use crate::{spec::ContainerSpec, text};
+use crate::{spec::ContainerSpec, messages};
 use serde::{Deserialize, Serialize};
 use tepui_model::{probes::ProbeStatus, wire};
 
@@ -76,20 +76,20 @@ impl Termination {
             }
             Some(Limitation::Memory { limit_bytes }) => format!(
                 "Memory limit exceeded: the container used more than its limit of {}",
-                text::bytes(*limit_bytes)
+                messages::bytes(*limit_bytes)
             ),
             Some(Limitation::Disk {
                 limit_bytes,
                 used_bytes,
             }) => format!(
                 "Disk usage ({}) exceeds quota ({})",
-                text::bytes(*used_bytes),
-                text::bytes(*limit_bytes)
+                messages::bytes(*used_bytes),
+                messages::bytes(*limit_bytes)
             ),
             Some(Limitation::CompletionTime) => {
                 format!("{subject} did not finish within its maximum completion time")
             }
-            None => format!("{subject} {}", text::exit(exit, core_dumped)),
+            None => format!("{subject} {}", messages::exit(exit, core_dumped)),
         }
     }
 }

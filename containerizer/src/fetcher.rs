@@ -25,7 +25,7 @@ use std::{
 };
 use tepui_beneath::{Beneath, Rights};
 use tepui_model::{
-    text::{MAX_NAME, cut},
+    truncate::{MAX_NAME, cut},
     wire::command_info::Uri,
 };
 use tokio::sync::Semaphore;
@@ -174,7 +174,7 @@ struct Limit {
 impl Limit {
     fn check(self, length: u64) -> Result<(), String> {
         if length > self.bytes {
-            let limit = crate::text::bytes(self.bytes);
+            let limit = crate::messages::bytes(self.bytes);
             return Err(format!("longer than the limit of {limit}"));
         }
         if length > self.room {

@@ -46,12 +46,12 @@
 #![allow(unsafe_code)]
 
 mod archive;
-mod attic;
+mod trash;
 pub mod cgroups;
 pub mod checks;
 mod config;
 mod containerizer;
-mod disks;
+mod blocking_io;
 pub mod docker;
 mod environment;
 mod error;
@@ -59,22 +59,22 @@ mod event;
 pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
-mod memory;
-pub mod merged;
+mod tmpfs;
+pub mod output_interleaved;
 pub mod output;
-pub mod owner;
-mod places;
-mod priorities;
+pub mod ownership_label;
+mod runtime_dirs;
+mod privileged_rlimits;
 pub mod process;
 mod readers;
 mod runtime;
 pub mod sandbox;
 mod secrets;
 mod spec;
-pub mod text;
+pub mod messages;
 pub mod users;
-pub mod view;
-mod wake;
+pub mod sandbox_paths;
+mod async_fd;
 
 pub use config::{Config, DockerConfig, LogBounds, ProcessConfig};
 pub use containerizer::Containerizer;

@@ -8,7 +8,7 @@
 //! Behind the name stands `owner` if the task was launched for this reader. For others the
 //! writers wait a minute in all, and a tenth of the time from then on: they alone know when.
 
-use crate::{output::Stream, places::Places, runtime::write_atomic};
+use crate::{output::Stream, runtime_dirs::Places, runtime::write_atomic};
 use std::{
     collections::BTreeMap,
     fs,

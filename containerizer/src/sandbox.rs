@@ -3,7 +3,7 @@
 //! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>`, beside it a
 //! link `latest`, in it `stdout` and `stderr`, all owned by the task's user.
 
-use crate::{merged, users::User};
+use crate::{output_interleaved, users::User};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::{
     fs,
@@ -172,7 +172,7 @@ impl Remover {
 
 /// Whether a task has written anything, as far as its newest files say. Opens none of them.
 pub(crate) fn has_output(sandbox: &Path) -> bool {
-    merged::STREAMS.into_iter().any(|it| {
+    output_interleaved::STREAMS.into_iter().any(|it| {
         let file = fs::symlink_metadata(sandbox.join(it.name()));
         file.is_ok_and(|it| it.len() > 0)
     })

@@ -6,7 +6,7 @@
 //! everybody may read it, since only the image knows who runs in it.
 
 use crate::{
-    memory::{PLACES, open, places, private},
+    tmpfs::{PLACES, open, places, private},
     process::Failure,
     spec::ContainerSpec,
     users::User,

@@ -4,7 +4,7 @@
 
 #![allow(unsafe_code)]
 
-mod world;
+mod common;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
@@ -23,7 +23,7 @@ use std::{
 use tepui_beneath::Rights;
 use tepui_containerizer::{ContainerEvent, ContainerSpec, Exit, Kind, fetcher, sandbox, users};
 use tepui_model::wire::{self, command_info::Uri};
-use world::{World, read, unified};
+use common::{World, read, unified};
 
 const NOBODY: u32 = 65_534;
 

@@ -2,12 +2,12 @@
 
 #![allow(unsafe_code)]
 
-mod world;
+mod common;
 
 use std::time::Duration;
 use tepui_containerizer::{ContainerEvent, Exit, FailureClass, Kind};
 use tepui_model::wire;
-use world::{World, eventually, is_running, read};
+use common::{World, eventually, is_running, read};
 
 #[tokio::test]
 async fn environment_directory_and_output() {

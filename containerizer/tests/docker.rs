@@ -1,7 +1,7 @@
 //! Docker tasks on the real engine.
 
 mod registry;
-mod world;
+mod common;
 
 use std::{process::Command, time::Duration};
 use tepui_containerizer::{
@@ -9,7 +9,7 @@ use tepui_containerizer::{
     RecoveredState, Termination,
 };
 use tepui_model::wire::{self, container_info::docker_info::Network};
-use world::{World, eventually, image, is_running, read, used};
+use common::{World, eventually, image, is_running, read, used};
 
 fn docker_info(spec: &mut ContainerSpec) -> &mut wire::container_info::DockerInfo {
     spec.container

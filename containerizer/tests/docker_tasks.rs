@@ -1,11 +1,11 @@
 //! Docker tasks as frameworks send them: volumes, users, parameters, credentials.
 
-mod world;
+mod common;
 
 use std::{fs, os::unix::fs::MetadataExt, path::PathBuf, process::Command, time::Duration};
 use tepui_containerizer::{ContainerEvent, ContainerSpec, FailureClass, Kind, RecoveredState};
 use tepui_model::wire;
-use world::{World, eventually, image, is_running, read};
+use common::{World, eventually, image, is_running, read};
 
 fn docker(spec: &mut ContainerSpec) -> &mut wire::container_info::DockerInfo {
     let container = spec.container.as_mut();

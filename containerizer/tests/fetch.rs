@@ -1,12 +1,12 @@
 //! URIs over HTTP into the sandbox of a real task.
 
-mod world;
+mod common;
 
 use axum::{Router, body::Body, http::StatusCode, response::Redirect, routing::get};
 use std::{io::Write, time::Duration};
 use tepui_containerizer::{ContainerEvent, FailureClass, Kind};
 use tepui_model::wire::command_info::Uri;
-use world::{World, read};
+use common::{World, read};
 
 fn archive() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());

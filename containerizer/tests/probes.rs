@@ -1,6 +1,6 @@
 //! Probes of real processes and containers.
 
-mod world;
+mod common;
 
 use std::sync::{
     Arc,
@@ -15,7 +15,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
 };
-use world::World;
+use common::World;
 
 /// Looks at once and often, and counts from the beginning.
 fn eager(name: &str) -> Probe {

@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code)]
 
-mod world;
+mod common;
 
 use std::{path::Path, time::Duration};
 use tepui_containerizer::{
@@ -10,7 +10,7 @@ use tepui_containerizer::{
     RecoveredState,
 };
 use tepui_model::wire;
-use world::{World, eventually, is_running, read, unified, used};
+use common::{World, eventually, is_running, read, unified, used};
 
 #[tokio::test]
 async fn exit_states_and_words() {
@@ -509,7 +509,7 @@ async fn tasks_without_files_are_ended_without_namespaces() {
 #[test]
 fn what_a_chroot_does_not_allow_is_not_offered() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let shim = world::shim();
+    let shim = common::shim();
     let libraries = std::process::Command::new("ldd").arg(&shim).output();
     let libraries = String::from_utf8(libraries.expect("run ldd").stdout).expect("text");
     let files = libraries
@@ -549,7 +549,7 @@ fn a_namespace_that_tasks_are_not_forked_into_is_not_offered() {
         word(libc::BPF_RET, libc::SECCOMP_RET_ALLOW.into(), 0),
     ];
     filter[2].k |= libc::ENOSYS as u32;
-    let mut command = std::process::Command::new(world::shim());
+    let mut command = std::process::Command::new(common::shim());
     command.arg("probe");
     let refuse = move || {
         let program = libc::sock_fprog {

@@ -1,11 +1,11 @@
 //! Volumes that are secrets.
 
-mod world;
+mod common;
 
 use std::{path::Path, process::Command};
 use tepui_containerizer::{ContainerSpec, Kind, Started};
 use tepui_model::wire::{self, Secret, secret, volume};
-use world::{World, eventually, read};
+use common::{World, eventually, read};
 
 const VALUE: &str = "hush-8c41";
 

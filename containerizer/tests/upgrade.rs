@@ -1,6 +1,6 @@
 //! Recovery of what earlier releases left on the host.
 
-mod world;
+mod common;
 
 use std::{
     path::{Path, PathBuf},
@@ -8,7 +8,7 @@ use std::{
 };
 use tepui_containerizer::{Config, ContainerEvent, Exit, Kind, Limitation, RecoveredState};
 use tepui_model::wire;
-use world::{World, eventually, is_running, unified, used};
+use common::{World, eventually, is_running, unified, used};
 
 const HIERARCHY: &str = "/sys/fs/cgroup";
 
@@ -24,7 +24,7 @@ async fn legacy_world(hierarchy: &Path) -> World {
 
 /// Restarts with the derived owner, and returns the legacy one.
 async fn upgrade(world: &mut World) -> String {
-    let current = tepui_containerizer::owner::of(world.work.path()).expect("owner");
+    let current = tepui_containerizer::ownership_label::of(world.work.path()).expect("owner");
     let legacy = std::mem::replace(&mut world.config.owner, current);
     world.config.legacy_owner = Some(legacy.clone());
     world.restart().await;
@@ -77,7 +77,7 @@ async fn legacy_processes_are_recovered(hierarchy: &Path, marker: &str) {
             tokio::task::yield_now().await;
         }
     };
-    let measured = tokio::time::timeout(world::PATIENCE, measured).await;
+    let measured = tokio::time::timeout(common::PATIENCE, measured).await;
     measured.expect("CPU time is reported");
 
     let in_cgroup = shell(&format!("grep -q {legacy}/{id} /proc/self/cgroup"));

@@ -18,9 +18,9 @@ use tepui_server::{
     },
     flags::{Parsed, Start},
     named,
-    problems::Problems,
+    startup_errors::Problems,
     reload::{Live, Reload},
-    rules,
+    acl_file,
     system::{own_hostname, own_ip},
     tls::{self, Tls},
     version, zookeeper,
@@ -250,7 +250,7 @@ impl Settings {
         let tls = tls::port(&start.common, &reload);
         let authority = accounts.live(&reload);
         let operators = operators(&flags, &accounts);
-        let rules = rules::live(flags.acls.as_ref(), operators, &reload);
+        let rules = acl_file::live(flags.acls.as_ref(), operators, &reload);
         Settings {
             listen: SocketAddr::new(flags.ip, flags.port),
             raft_listen,

@@ -6,7 +6,7 @@ use tepui_server::{
     flags,
     flags::{Absent, Installation, Original, Table, value::Size},
     proto::mesos::v1::DomainInfo,
-    rules::Source,
+    acl_file::Source,
     zookeeper::Url,
 };
 

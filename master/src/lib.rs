@@ -13,11 +13,11 @@
 //! - A request that makes the machine panic harms its own connection only.
 //! - Every refusal has the status that Mesos gives, and a text that names what was wrong.
 
-mod browse;
-mod check;
+mod listing;
+mod preflight;
 mod config;
-mod doors;
-mod endpoints;
+mod api;
+mod render;
 mod flag_values;
 mod flags;
 mod history;
@@ -27,21 +27,21 @@ mod view;
 
 use crate::{
     config::Settings,
-    doors::{
-        app::App,
+    api::{
+        context::App,
         forward::{self, Forward},
-        grpc, measured,
+        grpc, usage,
         stale::Stale,
-        turns::Turns,
+        role_rate_limit::Turns,
     },
     flags::TABLE,
     shell::{
-        destinations::{Destinations, Pace},
+        dispatcher::{Destinations, Pace},
         divergence,
-        intake::{Class, Control, Intake},
+        input_queue::{Class, Control, Intake},
         leadership::Board,
         machine_thread::{self, Parts, ReplicaEvent, Shared},
-        peers::{Offered, Peers, channel::Connection, form, keeper, links, service},
+        peers::{Offered, Peers, channel::Connection, bootstrap, membership, links, service},
         replica,
         sessions::Sessions,
         view_thread::{ViewHandle, ViewMessage},
@@ -66,10 +66,10 @@ use tepui_master_machine::input::{Input, OperatorRequest};
 use tepui_replication::{Identity, OpenError, Replica, Salvage, Store};
 use tepui_server::{
     files::Files,
-    interface::Cookies,
+    web_ui::Cookies,
     listener::{Listener, Stop},
-    logging, ports,
-    problems::Problems,
+    logging, port_owner,
+    startup_errors::Problems,
     proto::tepui::raft::v1::Member,
     startup, system, tls, version,
 };
@@ -79,7 +79,7 @@ use tokio::{
 };
 
 /// Who has a port: for those who start masters in their own process.
-pub use tepui_server::ports::holder as port_holder;
+pub use tepui_server::port_owner::holder as port_holder;
 
 /// Where operators put a file per flag.
 const FLAGS_FOLDER: &str = "/etc/tepui-master";
@@ -258,7 +258,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
             let (app, running) = (app.clone(), running.clone());
             tokio::spawn(async move {
                 let fetched = tokio::select! {
-                    fetched = form::fetch_again(&app.peers, &salvage, min_index) => fetched,
+                    fetched = bootstrap::fetch_again(&app.peers, &salvage, min_index) => fetched,
                     () = app.stop.stopped() => return,
                 };
                 let begun = match fetched {
@@ -279,7 +279,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
         tokio::spawn(async move {
             let join = app.settings.join.as_deref();
             let formed = tokio::select! {
-                formed = form::form(&app.peers, join, app.settings.zookeeper.as_ref(), offers) => formed,
+                formed = bootstrap::form(&app.peers, join, app.settings.zookeeper.as_ref(), offers) => formed,
                 () = app.stop.stopped() => return,
             };
             let begun = match formed {
@@ -291,7 +291,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
             }
         });
     }
-    tokio::spawn(measured::keep_series(app.clone()));
+    tokio::spawn(usage::keep_series(app.clone()));
     tokio::spawn(set_first_weights(app.clone()));
     tokio::spawn(tell_rules(app.clone()));
     tokio::spawn(app.settings.reload.clone().run(stop.clone()));
@@ -311,7 +311,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
         };
         let _ = tokio::time::timeout(FIRST_TERM, found).await;
     }
-    let router = doors::router(app.clone(), grpc::router(&app)?);
+    let router = api::router(app.clone(), grpc::router(&app)?);
     tokio::spawn(forward::serve(app.clone(), router.clone(), passed));
     let listener = listener
         .named(app.settings.machine.master_info.hostname())
@@ -334,7 +334,7 @@ async fn start_with(mut settings: Settings) -> Result<Handle> {
 async fn own_address(settings: &Settings, bound: SocketAddr, has_store: bool) -> Result<String> {
     let mut own = settings.raft_address(bound);
     if !settings.peers.is_empty() && settings.flags.raft_advertise.is_none() {
-        match form::find_own(&settings.peers, bound).await {
+        match bootstrap::find_own(&settings.peers, bound).await {
             Ok(found) => own = found,
             // Without meaning once there is state.
             Err(_) if has_store => {}
@@ -369,7 +369,7 @@ async fn peers(
         listener = TcpListener::bind((settings.raft_listen.ip(), 0)).await;
     }
     let listener = listener
-        .map_err(|error| ports::explain(settings.raft_listen, &error))
+        .map_err(|error| port_owner::explain(settings.raft_listen, &error))
         .context("--raft_port")?;
     let bound = listener.local_addr()?;
     if settings.security.is_open() && !bound.ip().is_loopback() {
@@ -385,13 +385,13 @@ async fn peers(
         cluster_version: config::supported_version(),
     };
     if !has_store {
-        member.store_id = form::draw_store_id(&store)?;
+        member.store_id = bootstrap::draw_store_id(&store)?;
         // With --zk others may have been started alone like this one: that is asked first.
         let is_alone = settings.join.is_none() && settings.peers.len() <= 1;
         if is_alone && settings.zookeeper.is_none() {
             let cluster_id = uuid::Uuid::new_v4().to_string();
             let identity = Identity::first(member.store_id.as_str(), cluster_id);
-            Store::create(&store, &identity, &form::alone(&member), None)?;
+            Store::create(&store, &identity, &bootstrap::alone(&member), None)?;
         }
     }
     // One offer at a time is considered; who offers waits.
@@ -520,7 +520,7 @@ async fn replicate(app: &Arc<App>, running: &Mutex<Running>) -> Result<()> {
     drop(running);
     let runtime = app.peers.runtime.handle();
     runtime.spawn(links::run(app.peers.clone()));
-    runtime.spawn(keeper::run(app.peers.clone()));
+    runtime.spawn(membership::run(app.peers.clone()));
     Ok(())
 }
 
@@ -613,7 +613,7 @@ pub async fn run() -> ExitCode {
     let mut wrong = Problems::default();
     let settings = Settings::read(parsed, &mut wrong);
     if settings.start.common.check {
-        check::examine(&settings, &mut wrong).await;
+        preflight::examine(&settings, &mut wrong).await;
         return startup::report(TABLE.binary, &settings.start, &wrong);
     }
     let outcome = match wrong.finish() {

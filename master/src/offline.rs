@@ -4,7 +4,7 @@
 //! Both begin a new incarnation of the cluster: agents obey the newer one alone, and masters of
 //! different incarnations do not speak to each other.
 
-use crate::{doors::members::BACKUP, shell::peers::fetch};
+use crate::{api::members::BACKUP, shell::peers::snapshot_transfer};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf, Bytes};
 use prost::Message as _;
@@ -166,7 +166,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<Done> {
     }
     let fetched = copy(backup, &nursery, &origin, &identity)?;
     // Everything that a master would find must make a state now.
-    fetch::load(fetched.rows()).context("the backup cannot be used")?;
+    snapshot_transfer::load(fetched.rows()).context("the backup cannot be used")?;
     Store::create(&store, &identity, &origin.members, Some(fetched))?;
     Ok(Done {
         cluster_id: identity.cluster_id,
@@ -228,7 +228,7 @@ pub fn recover(work_dir: &Path) -> Result<Done> {
         .cloned()
         .unwrap_or_default();
     // A survivor that cannot be started is none.
-    fetch::load(store.rows()).map_err(|it| it.of_store(&folder))?;
+    snapshot_transfer::load(store.rows()).map_err(|it| it.of_store(&folder))?;
     store.seize(note, next_incarnation(identity.incarnation))?;
     let rows = store.rows().count() as u64;
     let identity = store.identity();

@@ -196,7 +196,7 @@ pub const MAX_NAMED_OFFERS: usize = 500_000;
 pub const MAX_NAMED_ROLES: usize = 20_000;
 
 /// Numbers of fields on the way from a call to what is kept of it.
-mod number {
+mod field_number {
     pub(super) const SUBSCRIBE: u32 = 3;
     pub(super) const ACCEPT: u32 = 4;
     pub(super) const UPDATE_FRAMEWORK: u32 = 19;
@@ -239,7 +239,7 @@ impl Call {
                     message: "'framework_id' differs from 'subscribe.framework_info.id'".into(),
                 });
             }
-            let raw = raw.and_then(|it| payload::path(&it, &[number::SUBSCRIBE]));
+            let raw = raw.and_then(|it| payload::path(&it, &[field_number::SUBSCRIBE]));
             let subscribe = subscribe(
                 it.framework_info,
                 it.suppressed_roles,
@@ -302,8 +302,8 @@ fn read(
         Type::Accept => {
             let it = call.accept.ok_or_else(|| missing("accept"))?;
             let raw: Vec<Bytes> = raw
-                .and_then(|it| payload::path(&it, &[number::ACCEPT]))
-                .map(|it| payload::fields(&it, number::OPERATIONS))
+                .and_then(|it| payload::path(&it, &[field_number::ACCEPT]))
+                .map(|it| payload::fields(&it, field_number::OPERATIONS))
                 .filter(|raw: &Vec<Bytes>| raw.len() == it.operations.len())
                 .unwrap_or_default();
             let operations = it.operations.into_iter().enumerate();
@@ -419,7 +419,7 @@ fn read(
         Type::UpdateFramework => {
             let it = call.update_framework;
             let it = it.ok_or_else(|| missing("update_framework"))?;
-            let raw = raw.and_then(|it| payload::path(&it, &[number::UPDATE_FRAMEWORK]));
+            let raw = raw.and_then(|it| payload::path(&it, &[field_number::UPDATE_FRAMEWORK]));
             let update = subscribe(
                 it.framework_info,
                 it.suppressed_roles,
@@ -446,10 +446,10 @@ fn subscribe(
 ) -> Result<Subscribe, Invalid> {
     let cut = |number| raw.as_ref().and_then(|it| payload::path(it, &[number]));
     let offer_constraints_payload = constraints.as_ref().map_or_else(Bytes::new, |it| {
-        payload::or_encoded(cut(number::OFFER_CONSTRAINTS), it)
+        payload::or_encoded(cut(field_number::OFFER_CONSTRAINTS), it)
     });
     Ok(Subscribe {
-        framework_info: FrameworkInfo::from_wire(info, cut(number::FRAMEWORK_INFO)),
+        framework_info: FrameworkInfo::from_wire(info, cut(field_number::FRAMEWORK_INFO)),
         suppressed_roles: roles("suppressed_roles", suppressed)?,
         offer_constraints: constraints.map(Arc::new),
         offer_constraints_payload,

@@ -22,7 +22,7 @@ pub mod call;
 pub mod digest;
 pub mod event;
 pub mod executor;
-pub mod expression;
+pub mod bounded_regex;
 pub mod framework;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -36,7 +36,7 @@ pub mod resources;
 pub mod role;
 pub mod secrets;
 pub mod task;
-pub mod text;
+pub mod truncate;
 pub mod time;
 pub mod validation;
 

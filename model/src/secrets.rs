@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use tepui_proto::wire::fields;
 
 /// Numbers of fields that lead to secrets.
-mod field {
+mod field_number {
     /// `ContainerInfo.volumes`
     pub(super) const VOLUMES: u32 = 2;
     /// `ContainerInfo.mesos`
@@ -45,18 +45,18 @@ pub fn hide_in_executor(executor: &mut wire::ExecutorInfo) {
 /// A `ContainerInfo`, encoded, as people may see it. Most have no secrets and stay as they are.
 pub fn visible_container(bytes: &[u8]) -> Cow<'_, [u8]> {
     let holds = |source: &[u8]| {
-        let mut all = fields(source, field::SECRET).chain(fields(source, field::CSI));
+        let mut all = fields(source, field_number::SECRET).chain(fields(source, field_number::CSI));
         all.next().is_some()
     };
-    let mut volumes = fields(bytes, field::VOLUMES);
-    let found = fields(bytes, field::MESOS).next().is_some()
-        || volumes.any(|it| fields(it, field::SOURCE).any(holds));
+    let mut volumes = fields(bytes, field_number::VOLUMES);
+    let found = fields(bytes, field_number::MESOS).next().is_some()
+        || volumes.any(|it| fields(it, field_number::SOURCE).any(holds));
     without(bytes, found, hide_in_container)
 }
 
 /// A `HealthCheck`, encoded, as people may see it.
 pub fn visible_health_check(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let found = fields(bytes, field::COMMAND).next().is_some();
+    let found = fields(bytes, field_number::COMMAND).next().is_some();
     without(bytes, found, |it: &mut wire::HealthCheck| {
         it.command.iter_mut().for_each(hide_in_command);
     })

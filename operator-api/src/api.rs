@@ -1,7 +1,7 @@
 //! Reads of a master's and an agent's HTTP endpoints.
 
 use crate::{
-    answer::{list, text},
+    json::{list, text},
     error::{Error, Result},
 };
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};

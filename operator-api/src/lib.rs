@@ -24,11 +24,11 @@
 //!   agents that the caller names: nobody else can send us, and it, elsewhere.
 //! - Errors say what a cluster did; what a person should do about it is for the program to say.
 
-mod answer;
+mod json;
 mod api;
 mod error;
 
-pub use answer::{is_terminal, list, text};
+pub use json::{is_terminal, list, text};
 pub use api::{Api, is_of_the_past, taken};
 pub use error::{Error, Result};
 pub use reqwest::{Response, StatusCode};

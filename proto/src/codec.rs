@@ -1,6 +1,6 @@
 //! How messages of our gRPC services travel: as protobuf, with small buffers.
 
-use crate::{descriptor::registry, weight};
+use crate::{descriptor::registry, decoded_size};
 use bytes::Buf;
 use std::marker::PhantomData;
 use tonic::{
@@ -47,11 +47,11 @@ where
 /// What masters and agents are told has to keep to its bounds; what they tell may be large.
 fn check<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
     let is_asked = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
-    if !is_asked || bytes.len() < weight::HARMLESS {
+    if !is_asked || bytes.len() < decoded_size::HARMLESS {
         return Ok(());
     }
     let message = registry().message(&U::full_name());
-    let checked = message.map_or(Ok(()), |it| weight::check(it, bytes));
+    let checked = message.map_or(Ok(()), |it| decoded_size::check(it, bytes));
     checked.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 

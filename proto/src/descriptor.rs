@@ -1,7 +1,7 @@
 //! The descriptors of every message, compiled once into tables for the JSON codec and for
 //! the check of required fields.
 
-use crate::{FILE_DESCRIPTOR_SET, scan::WireType, weight};
+use crate::{FILE_DESCRIPTOR_SET, scan::WireType, decoded_size};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
@@ -419,7 +419,7 @@ impl Registry {
             messages.push(Message::new(message.name.clone(), fields));
         }
         mark_checked(&mut messages);
-        weight::measure(&mut messages);
+        decoded_size::measure(&mut messages);
         let enums = source.enums.into_iter();
         Some(Self {
             messages,

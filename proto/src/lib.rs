@@ -18,8 +18,8 @@ pub mod media;
 mod path;
 pub mod recordio;
 mod scan;
-pub mod texts;
-mod weight;
+pub mod non_utf8;
+mod decoded_size;
 pub mod wire;
 
 /// Generated from `proto/`, module for package.

@@ -6,7 +6,7 @@ use crate::{
     descriptor::{Field, Kind, Label, Message as Descriptor, registry},
     path,
     scan::{self, MAX_DEPTH, Raw, Records, Span},
-    weight,
+    decoded_size,
 };
 use bytes::{Buf, Bytes};
 use prost::{Message, Name};
@@ -97,7 +97,7 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
     let message = registry()
         .message(name)
         .ok_or_else(|| Error::UnknownMessage(name.to_owned()))?;
-    weight::check(message, bytes)?;
+    decoded_size::check(message, bytes)?;
     if !message.checked {
         return Ok(());
     }
@@ -110,7 +110,7 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
 /// [`Error::Large`].
 pub fn check_weight<M: Name>(bytes: &[u8]) -> Result<(), Error> {
     let message = registry().message(&M::full_name());
-    message.map_or(Ok(()), |it| weight::check_long(it, bytes))
+    message.map_or(Ok(()), |it| decoded_size::check_long(it, bytes))
 }
 
 /// `depth` is how many levels more may follow.

@@ -27,19 +27,19 @@
 mod fatal;
 mod listener;
 mod options;
-mod priority;
+mod thread_priority;
 mod raft_thread;
 mod replica;
 mod rocks;
 mod store;
-mod strain;
-mod transfer;
-mod writers;
+mod slow_ops;
+mod snapshot_transfer;
+mod writer_threads;
 
 pub use fatal::Fatal;
 pub use listener::{BoxError, Listener, RowChange, RowChanges};
 pub use options::Options;
-pub use priority::go_first;
+pub use thread_priority::go_first;
 pub use replica::{Full, Handle, Permit, Position, ProposeError, Replica, Status, Written};
 pub use rocks::DiskFailure;
 pub use store::{Identity, OpenError, Row, Salvage, Store};
@@ -47,4 +47,4 @@ pub use tepui_replication_node::{
     Cause, Committed, MemberChange, Members, NodeId, Origin, Outgoing, Peer, Proposed, Role,
     StepError, Ticket,
 };
-pub use transfer::{Checksum, FetchError, FetchedRows, Prepared, RowsPart, RowsSink, RowsWriter};
+pub use snapshot_transfer::{Checksum, FetchError, FetchedRows, Prepared, RowsPart, RowsSink, RowsWriter};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tepui_replication_node::{Committed, Members, NodeId, Origin, Outgoing};
 
-use crate::transfer::Prepared;
+use crate::snapshot_transfer::Prepared;
 
 /// An error of whatever the listener does.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -27,9 +27,9 @@ use crate::{
     replica::{Fault, Permit, Shared, Status},
     rocks::LogDb,
     store::{self, RowsRecord},
-    strain::Strain,
-    transfer::{FetchedRows, RowsPart, RowsSink},
-    writers::{Progress, RowsWork},
+    slow_ops::Strain,
+    snapshot_transfer::{FetchedRows, RowsPart, RowsSink},
+    writer_threads::{Progress, RowsWork},
 };
 
 /// Called with what became of something, on the raft thread; must not wait.

@@ -24,11 +24,11 @@ use crate::{
     fatal::Fatal,
     listener::Listener,
     options::Options,
-    priority::go_first,
+    thread_priority::go_first,
     raft_thread::{Answer, Command, RaftThread},
     store::{OpenError, Store},
-    transfer::{FetchedRows, RowsSink},
-    writers::{self, Progress},
+    snapshot_transfer::{FetchedRows, RowsSink},
+    writer_threads::{self, Progress},
 };
 
 /// Commands waiting for the raft thread. Full means that it is busy for longer than a thousand
@@ -118,7 +118,7 @@ pub(crate) struct Shared {
     office: Mutex<Office>,
     /// The replica is to stop, with whether to write the rows.
     pub(crate) stop: OnceLock<bool>,
-    pub(crate) written: writers::Counts,
+    pub(crate) written: writer_threads::Counts,
     elections: [AtomicU64; Cause::ALL.len()],
 }
 
@@ -433,16 +433,16 @@ impl Replica {
         let of_log = fault.clone();
         let counted = Arc::clone(&replica.handle.shared);
         let of_rows = fault.clone();
-        let room = writers::Room::new(dir.clone());
+        let room = writer_threads::Room::new(dir.clone());
         spawn(
             "raft-log",
             Box::new(move || {
-                writers::write_log(&log, &log_queue, &logged, &counted.written, &of_log);
+                writer_threads::write_log(&log, &log_queue, &logged, &counted.written, &of_log);
             }),
         )?;
         spawn(
             ROWS,
-            Box::new(move || writers::write_rows(rows, room, &rows_queue, &flushed, &of_rows)),
+            Box::new(move || writer_threads::write_rows(rows, room, &rows_queue, &flushed, &of_rows)),
         )?;
         let raft = runtime.spawn(raft.run(incoming));
         runtime.spawn(async move {

@@ -9,7 +9,7 @@ use tepui_replication_node::{Batch, Members, Node, NodeId, Origin, Stored};
 use crate::{
     options::Options,
     rocks::{DiskFailure, LogDb, OpenFailure, RowsDb},
-    transfer::FetchedRows,
+    snapshot_transfer::FetchedRows,
 };
 
 /// Bytes of entries in one message to a peer: what a link sends before a heartbeat gets its turn.

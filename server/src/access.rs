@@ -3,7 +3,7 @@
 //!
 //! Nobody gets to a handler but through [`enter`], and no row compiles without an [`Access`].
 
-use crate::{audit, body::Refusal, failure::Failure};
+use crate::{audit, body::Refusal, api_error::Failure};
 use axum::extract::ConnectInfo;
 use http::{Extensions, HeaderMap, StatusCode, request::Parts};
 use std::{

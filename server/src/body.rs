@@ -1,8 +1,8 @@
 //! Request bodies: bounded, uncompressed, decoded, with refusals as Mesos has them.
 
 use crate::{
-    aside, respond,
-    room::{Place, RATE, Room, TooSlow},
+    background_pool, respond,
+    body_budget::{Place, RATE, Room, TooSlow},
 };
 use axum::{body::Body, response::Response};
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use std::{
 use tepui_proto::{
     json::{self, Size},
     media::ContentType,
-    recordio, texts, wire,
+    recordio, non_utf8, wire,
 };
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -175,7 +175,7 @@ async fn read_within(
             // What a small body unpacks to may be large.
             drop(large);
             let place = LARGE.enter(bytes.len(), MAX_BODY, Duration::ZERO).await;
-            let unpacked = aside::spawn(move || unpack(&bytes, size())).await;
+            let unpacked = background_pool::spawn(move || unpack(&bytes, size())).await;
             let unpacked = unpacked.unwrap_or_else(|error| {
                 tracing::error!(%error, "a body could not be unpacked");
                 Err(refuse(respond::bad_request("the body cannot be unpacked")))
@@ -359,7 +359,7 @@ pub async fn decoding<T: Send + 'static>(
         drop(turn);
         made
     };
-    let made = aside::spawn(work).await;
+    let made = background_pool::spawn(work).await;
     made.inspect_err(|error| tracing::error!(%error, "a message could not be decoded"))
         .ok()
 }
@@ -419,7 +419,7 @@ pub fn decode<M: prost::Message + prost::Name + Default>(
             let message = wire::decode(body.clone());
             let readable = message
                 .is_err()
-                .then(|| texts::readable(&M::full_name(), &body));
+                .then(|| non_utf8::readable(&M::full_name(), &body));
             let (message, body) = match readable.flatten().map(Bytes::from) {
                 Some(readable) => (wire::decode(readable.clone()), readable),
                 None => (message, body),

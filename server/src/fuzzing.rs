@@ -1,6 +1,6 @@
 //! What the fuzz targets and the tests of their corpora do with an input. Not part of the interface.
 
-use crate::{frames, messages::Message, pieces::Pieces};
+use crate::{grpc_framing, grpc_limits::Message, chunking::Pieces};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
@@ -44,10 +44,10 @@ pub fn grpc(data: &[u8]) {
 }
 
 /// The messages of a body that comes in pieces of this size, and why there are no more.
-fn read(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Option<frames::Error>) {
+fn read(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Option<grpc_framing::Error>) {
     let pieces: Vec<_> = bytes.chunks(size).map(Bytes::copy_from_slice).collect();
     let pieces = stream::iter(pieces.into_iter().map(Ok::<_, Infallible>));
-    let mut reader = frames::Reader::new(Body::from_stream(pieces), 1 << 16);
+    let mut reader = grpc_framing::Reader::new(Body::from_stream(pieces), 1 << 16);
     let mut messages = Vec::new();
     loop {
         let next = reader.next(<[u8]>::to_vec).now_or_never();

@@ -2,15 +2,15 @@
 
 use crate::{
     auth::Authority,
-    exchange::{self, Caller},
-    guesses::Guesses,
-    guests::{Guest, Guests},
-    heads::Heard,
+    http_middleware::{self, Caller},
+    login_throttle::Guesses,
+    connection_limits::{Guest, Guests},
+    header_timeout::Heard,
     links::Granted,
-    opening::{self, Io, Opened},
-    ports,
+    protocol_detect::{self, Io, Opened},
+    port_owner,
     reload::Live,
-    repeats::Repeats,
+    log_throttle::Repeats,
     system,
     tls::Tls,
 };
@@ -138,7 +138,7 @@ impl Listener {
     /// # Errors
     /// The address is in use or not of this machine; the text says which address, and who has it.
     pub async fn bind(address: SocketAddr) -> std::io::Result<Listener> {
-        let listener = listen(address).map_err(|error| ports::explain(address, &error))?;
+        let listener = listen(address).map_err(|error| port_owner::explain(address, &error))?;
         let address = listener.local_addr()?;
         Ok(Listener {
             listener,
@@ -289,7 +289,7 @@ impl Port {
         let opened = async {
             // Some clients open a connection long before they need it.
             let _ = socket.peek(&mut [0]).await;
-            timeout(self.patience, opening::open(socket, self.tls.as_ref())).await
+            timeout(self.patience, protocol_detect::open(socket, self.tls.as_ref())).await
         };
         let opened = tokio::select! {
             opened = opened => opened,
@@ -327,7 +327,7 @@ impl Port {
         let (router, asks) = (self.router.clone(), caller.clone());
         let service = tower::service_fn(move |request: http::Request<Incoming>| {
             // Apart: a stream keeps the room of this future for as long as it lasts, and each agent has one.
-            Box::pin(exchange::answer(router.clone(), request, asks.clone()))
+            Box::pin(http_middleware::answer(router.clone(), request, asks.clone()))
         });
         let (http, io): (_, Box<dyn Io>) = match is_http2 {
             true => (self.http.clone().http2_only(), io),

@@ -3,8 +3,8 @@
 use crate::{
     accounts::Accounts,
     flags::Start,
-    logging, ports,
-    problems::{Problems, can_read, can_write},
+    logging, port_owner,
+    startup_errors::{Problems, can_read, can_write},
 };
 use std::{
     io::Write as _,
@@ -86,7 +86,7 @@ pub fn file(flag: &str, path: &Path, wrong: &mut Problems) {
 
 /// Looks whether an address can be listened on; with port 0 any port will do.
 pub fn port(flag: &str, address: SocketAddr, wrong: &mut Problems) {
-    let bound = TcpListener::bind(address).map_err(|error| ports::explain(address, &error));
+    let bound = TcpListener::bind(address).map_err(|error| port_owner::explain(address, &error));
     wrong.check(bound.map(drop).map_err(|it| format!("--{flag}: {it}")));
 }
 

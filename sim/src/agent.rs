@@ -20,7 +20,7 @@ use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_agent_machine::{
     Machine, Options,
-    gate::{self, Gate, Order},
+    checkpoint_barrier::{self, Gate, Order},
     input::{Input, Intervals, LinkId},
     model::{link, resources::Resources, time::Instant, wire},
     output::{Leave, ProcessCommand, VolumeCommand},
@@ -533,7 +533,7 @@ impl Agent {
 
     /// Hands to the gate what the disk answers and all inputs that wait, until nothing does. What
     /// comes of them meanwhile waits for its turn.
-    fn turn(&mut self, core: &mut Core, answer: Option<gate::Input>) {
+    fn turn(&mut self, core: &mut Core, answer: Option<checkpoint_barrier::Input>) {
         let idle = |it: &mut Process| !std::mem::replace(&mut it.busy, true);
         if !self.process.as_mut().is_some_and(idle) {
             return;
@@ -546,7 +546,7 @@ impl Agent {
             while let Some(input) = self.next_input() {
                 self.hear(core, input);
             }
-            self.step(core, gate::Input::Flush);
+            self.step(core, checkpoint_barrier::Input::Flush);
             let Some(process) = &mut self.process else {
                 return;
             };
@@ -592,7 +592,7 @@ impl Agent {
             _ => false,
         };
         let before = old.then(|| known(self));
-        self.step(core, gate::Input::Machine(input));
+        self.step(core, checkpoint_barrier::Input::Machine(input));
         if before.is_some_and(|before| before != known(self)) {
             core.violate("fences", format!("agent {of} obeys a leader of before"));
         }
@@ -602,7 +602,7 @@ impl Agent {
     }
 
     /// Steps the gate and does what it says.
-    fn step(&mut self, core: &mut Core, input: gate::Input) {
+    fn step(&mut self, core: &mut Core, input: checkpoint_barrier::Input) {
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let Some(process) = &mut self.process else {
             return;
@@ -636,12 +636,12 @@ impl Agent {
     }
 
     /// What becomes of an order.
-    fn obey_disk(&mut self, core: &mut Core, order: Order) -> gate::Input {
+    fn obey_disk(&mut self, core: &mut Core, order: Order) -> checkpoint_barrier::Input {
         match order {
             Order::Write { records, .. } => {
                 if self.full {
                     let Some(left) = self.room.checked_sub(records.len()) else {
-                        return gate::Input::Refused;
+                        return checkpoint_barrier::Input::Refused;
                     };
                     self.room = left;
                 }
@@ -660,16 +660,16 @@ impl Agent {
             }
             // What is there already is written over.
             Order::Reserve if self.full && self.reserve == Reserve::Gone => {
-                return gate::Input::Refused;
+                return checkpoint_barrier::Input::Refused;
             }
             Order::Reserve => {
                 self.reserve = Reserve::Fresh;
                 self.room = 0;
             }
-            Order::Rewrite(_) if self.full => return gate::Input::Refused,
+            Order::Rewrite(_) if self.full => return checkpoint_barrier::Input::Refused,
             Order::Rewrite(records) => self.rewrite(&records),
         }
-        gate::Input::Done {
+        checkpoint_barrier::Input::Done {
             long: self.records.len() > core.shape.limits.records.max(2 * self.shortest),
         }
     }

@@ -60,7 +60,7 @@ pub enum Event {
     /// Something that the operator waits for.
     Operator(crate::operator::Event),
     /// Something that a client of the state service waits for.
-    Keeper(usize, crate::keeper::Event),
+    Keeper(usize, crate::state_workload::Event),
     /// The plan has something, by number.
     Planned(usize),
     /// A cut ends.

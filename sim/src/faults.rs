@@ -3,7 +3,7 @@
 use crate::{
     clock::{MILLI, SECOND},
     core::Event,
-    mistakes,
+    invalid_requests,
     network::{Host, Quality},
     plan::{Act, Fault, Part},
     trace::note,
@@ -428,7 +428,7 @@ impl World {
                 force,
             } => OperatorRequest::UpdateQuota {
                 force,
-                configs: vec![mistakes::quota(&role, limit, guarantee)],
+                configs: vec![invalid_requests::quota(&role, limit, guarantee)],
             },
             Act::Explain { framework, role } => {
                 let framework = framework.and_then(|it| self.frameworks[it].store.id.clone());
@@ -438,7 +438,7 @@ impl World {
                 }
             }
             Act::Mistake(number) => {
-                let request = mistakes::ORDERS[number % mistakes::ORDERS.len()]();
+                let request = invalid_requests::ORDERS[number % invalid_requests::ORDERS.len()]();
                 let number = self.operator.order(&mut self.core, request);
                 self.core.checkers.orders.is_wrong(number);
                 return;

@@ -4,18 +4,18 @@
 //! It speaks with our session or as foreign clients do; over HTTP, one call after the other, each on
 //! a connection of its own, or over gRPC, on the stream of the subscription without an answer.
 
-mod caller;
-mod foreign;
+mod state_client;
+mod third_party_client;
 mod jobs;
 mod offers;
-mod ours;
-mod reign;
+mod native_client;
+mod leader;
 mod services;
 mod updates;
 
 use crate::{
     checkers::tasks::Answer,
-    choices,
+    offer_strategies,
     clock::{MILLI, SECOND},
     core::{Core, Event as WorldEvent},
     network::{Conn, Frame, Host, addresses},
@@ -24,10 +24,10 @@ use crate::{
     workload::{Kind, Style},
 };
 use bytes::Bytes;
-use foreign::Foreign;
-use ours::Ours;
+use third_party_client::Foreign;
+use native_client::Ours;
 use prost::Message as _;
-use reign::Reign;
+use leader::Reign;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -74,7 +74,7 @@ pub enum Event {
     /// It reads its events again.
     ReadOn,
     /// Something of a scheduler of ours.
-    Reign(reign::Event),
+    Reign(leader::Event),
 }
 
 impl Event {
@@ -119,7 +119,7 @@ pub struct Store {
     /// Tasks made so far.
     pub made: u64,
     /// Its volumes, and what they are used for.
-    pub volumes: BTreeMap<String, choices::Volume>,
+    pub volumes: BTreeMap<String, offer_strategies::Volume>,
 }
 
 /// What a call is about, for when its answer comes.
@@ -653,7 +653,7 @@ impl Framework {
         }
         self.kill_some(core);
         if self.style.kind == Kind::Hostile && !core.quiet {
-            let call = choices::nonsense(&mut self.random, &self.store);
+            let call = offer_strategies::nonsense(&mut self.random, &self.store);
             self.call(core, call, About::Nothing);
         }
         if self.style.kind == Kind::Rough {
@@ -764,7 +764,7 @@ impl Framework {
         });
         let volumes = self.store.volumes.keys();
         let operations = volumes.map(|it| call::reconcile_operations::Operation {
-            operation_id: choices::operation_id("create", it),
+            operation_id: offer_strategies::operation_id("create", it),
             agent_id: agent_id.clone(),
             resource_provider_id: None,
         });

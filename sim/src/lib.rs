@@ -23,7 +23,7 @@
 
 pub mod agent;
 pub mod checkers;
-pub mod choices;
+pub mod offer_strategies;
 pub mod clock;
 pub mod containers;
 pub mod core;
@@ -31,15 +31,15 @@ pub mod disk;
 mod faults;
 pub mod framework;
 pub mod generate;
-pub mod keeper;
+pub mod state_workload;
 pub mod master;
-mod mistakes;
+mod invalid_requests;
 pub mod network;
 pub mod operator;
 pub mod plan;
 pub mod random;
 pub mod scenarios;
-mod settle;
+mod convergence;
 pub mod shrink;
 pub mod trace;
 pub mod workload;

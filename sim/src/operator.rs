@@ -1,7 +1,7 @@
 //! Who operates the cluster: one order after the other, to whoever leads.
 
 use crate::{
-    checkers::orders::Outcome,
+    checkers::operator_requests::Outcome,
     clock::{MILLI, SECOND},
     core::{Core, Event as WorldEvent},
     network::{Conn, End, Frame, Hello, Host},

@@ -5,7 +5,7 @@ use crate::{
     clock::{MILLI, SECOND},
     core::{Core, Event, Thoroughness, Violation},
     framework::Framework,
-    keeper::Keeper,
+    state_workload::Keeper,
     master::Master,
     network::{Conn, End, Fate, Frame, Host, STALL_MAX, STALL_MIN},
     operator::Operator,

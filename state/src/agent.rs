@@ -11,7 +11,7 @@ use tepui_model::{log, resources::Resources, wire};
 
 use crate::{
     encoded::{Sink, repeated},
-    ledger::AnyRow,
+    dirty_tracking::AnyRow,
 };
 
 /// Number of the field of `tepui.log.v1.Agent` that stays encoded.

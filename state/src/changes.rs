@@ -11,7 +11,7 @@ use tepui_model::{
     log,
 };
 
-use crate::{agent::Agent, ledger::Slot, state::ClusterState, table::Table, task::Task};
+use crate::{agent::Agent, dirty_tracking::Slot, state::ClusterState, table::Table, task::Task};
 
 /// A row that came, went or changed. One that was put anew with the same content counts as well.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::fmt;
 use prost::{Message, encoding};
 use tepui_model::{log, records::Malformed};
 
-use crate::{encoded::fields, ledger::AnyRow};
+use crate::{encoded::fields, dirty_tracking::AnyRow};
 
 /// Number of `sequence`; all other fields are kinds.
 const SEQUENCE: u32 = 1;

@@ -10,7 +10,7 @@ use crate::{
     agent::Agent,
     command::Command,
     key::{KeyError, RowKey},
-    ledger::SharedRow,
+    dirty_tracking::SharedRow,
     state::ClusterState,
     task::Task,
 };

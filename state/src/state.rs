@@ -13,7 +13,7 @@ use crate::{
     agent::Agent,
     command::Command,
     key::RowKey,
-    ledger::{AnyRow, AnySlot, Ledger, Slot, row_hash},
+    dirty_tracking::{AnyRow, AnySlot, Ledger, Slot, row_hash},
     table::{Iter, Set, Table},
     task::Task,
     variables::Variables,

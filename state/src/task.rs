@@ -20,7 +20,7 @@ use tepui_model::{
 
 use crate::{
     encoded::{Sink, begin, delimited_len, fields, repeated},
-    ledger::AnyRow,
+    dirty_tracking::AnyRow,
 };
 
 /// Numbers of the fields of `tepui.log.v1.Task`.

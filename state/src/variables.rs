@@ -8,8 +8,8 @@ use tepui_model::log;
 
 use crate::{
     key::RowKey,
-    ledger::{Ledger, Slot},
-    put::put,
+    dirty_tracking::{Ledger, Slot},
+    mutate::put,
     state::ClusterState,
     table::{Set, Table},
 };

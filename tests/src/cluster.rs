@@ -1,6 +1,6 @@
 //! A cluster of the built binaries on loopback, in a temporary folder.
 
-use crate::{http, leftovers};
+use crate::{http, cleanup};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     fs::File,
@@ -301,7 +301,7 @@ impl Drop for Cluster {
         for agent in &mut self.agents {
             let _ = agent.kill();
         }
-        leftovers::remove(self.folder.path());
+        cleanup::remove(self.folder.path());
     }
 }
 

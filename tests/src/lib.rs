@@ -3,16 +3,16 @@
 //! client that shows the bytes, and the comparison with recorded exchanges.
 
 pub mod cluster;
-pub mod decided;
+pub mod doc_tables;
 pub mod golden;
 pub mod http;
-pub mod jobs;
-mod leftovers;
+pub mod chronos;
+mod cleanup;
 pub mod masters;
-pub mod program;
+pub mod scheduler_process;
 pub mod scheduler;
-pub mod services;
-pub mod stores;
-pub mod story;
+pub mod marathon;
+pub mod storage_files;
+pub mod golden_replay;
 pub mod torture;
 pub mod zookeeper;

@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{self, Process, free_port, start_agent, wait_for},
-    http, leftovers,
+    http, cleanup,
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -453,7 +453,7 @@ impl Drop for Masters {
                 }
             }
         }
-        leftovers::remove(self.folder.path());
+        cleanup::remove(self.folder.path());
     }
 }
 

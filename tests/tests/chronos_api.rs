@@ -1,7 +1,7 @@
 //! `docs/chronos-api.md` says what becomes of each path, parameter, field and error of Chronos.
 
 use anyhow::Result;
-use tepui_tests::decided::{Page, Rule};
+use tepui_tests::doc_tables::{Page, Rule};
 
 const STATUSES: &str = "frameworks/chronos/machine/tests/api.rs statuses_are_those_of_the_original";
 const SEARCH: &str =

@@ -13,7 +13,7 @@ use std::{
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
     http::{self, PATIENCE},
-    jobs::Jobs,
+    chronos::Jobs,
 };
 
 const AGENT: &[&str] = &[

@@ -1,7 +1,7 @@
 //! `docs/marathon-api.md` says what becomes of each path, parameter, header, error and event of Marathon.
 
 use anyhow::Result;
-use tepui_tests::decided::{Page, Rule};
+use tepui_tests::doc_tables::{Page, Rule};
 
 const REAL: &str = "tests/tests/services.rs a_service_lives_as_long_as_it_is_wanted";
 const EVENTS: &str =

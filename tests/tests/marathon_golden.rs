@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tepui_tests::{
     cluster::{Cluster, free_port, wait_for},
     http::{self, PATIENCE, Response},
-    services::Services,
+    marathon::Services,
 };
 
 const RECORDING: &str = include_str!("../golden/marathon-running.jsonl");

@@ -14,7 +14,7 @@ use tepui_tests::{
     cluster::{free_port, wait_for},
     http,
     masters::{Masters, command},
-    stores::{damage, newest},
+    storage_files::{damage, newest},
 };
 
 /// From one master to three, without a stop; then the first goes.

@@ -14,7 +14,7 @@ use tepui_tests::{
     cluster::{self, Cluster, free_port, wait_for},
     http::{self, PATIENCE},
     scheduler::{Scheduler, amount, task},
-    services::Services,
+    marathon::Services,
 };
 
 fn folder() -> PathBuf {

@@ -8,7 +8,7 @@ use tepui_tests::{
     cluster::{free_port, wait_for},
     http::{self, PATIENCE},
     masters::Masters,
-    program::Program,
+    scheduler_process::Program,
 };
 
 const REFUSAL: &str = "format version 2, but this binary supports up to version 1: run a release";

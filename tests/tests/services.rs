@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, process::Command};
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
     http,
-    services::Services,
+    marathon::Services,
 };
 
 const AGENT: &[&str] = &[

@@ -2,8 +2,8 @@
 //! status can say all of it, and told when it is news.
 
 use crate::{
-    brief::Brief,
-    knowledge::{Task, TaskKey},
+    task_summary::Brief,
+    state::{Task, TaskKey},
     machine::Machine,
 };
 use prost::Message;

@@ -2,7 +2,7 @@
 
 use crate::{
     input::LinkId,
-    knowledge::{Task, TaskKey},
+    state::{Task, TaskKey},
     machine::Machine,
     output::{ContainerCommand, Launch, VolumeCommand},
 };

@@ -3,7 +3,7 @@
 use crate::{
     checks::add_findings,
     input::{ContainerEvent, Ended, Limit, NotLaunched, RecoveredState},
-    knowledge::{Task, TaskKey},
+    state::{Task, TaskKey},
     machine::Machine,
 };
 use std::collections::BTreeSet;

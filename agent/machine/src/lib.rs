@@ -16,25 +16,25 @@
 
 pub use tepui_model as model;
 
-mod brief;
+mod task_summary;
 mod checks;
 mod commands;
 mod containers;
-mod custom;
+mod custom_executors;
 mod executors;
-mod frames;
-pub mod gate;
+mod master_messages;
+pub mod checkpoint_barrier;
 pub mod gc;
 pub mod input;
-pub mod knowledge;
+pub mod state;
 mod machine;
 pub mod output;
 mod oversubscription;
 mod registration;
-mod retries;
-mod streams;
+mod status_update_retries;
+mod status_update_manager;
 mod view;
 
-pub use custom::Standing;
+pub use custom_executors::Standing;
 pub use machine::{Machine, Options};
-pub use streams::leave_out_data;
+pub use status_update_manager::leave_out_data;

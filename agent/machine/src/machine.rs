@@ -1,12 +1,12 @@
 //! The machine: birth from the records, one step per input.
 
 use crate::{
-    custom::Overdue,
+    custom_executors::Overdue,
     executors::ExecutorKey,
     input::{Input, Intervals, LinkId, SubscriptionId},
-    knowledge::{Knowledge, TaskKey},
+    state::{Knowledge, TaskKey},
     output::{AgentView, ContainerCommand, Output, ProcessCommand, ToExecutor},
-    retries::Retries,
+    status_update_retries::Retries,
 };
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +69,7 @@ pub struct Machine {
     /// Tasks of which an executor has said something that there was no room for.
     pub(crate) unheard: BTreeSet<TaskKey>,
     /// For which of their tasks their containers are large enough.
-    pub(crate) rooms: BTreeMap<ExecutorKey, crate::custom::Room>,
+    pub(crate) rooms: BTreeMap<ExecutorKey, crate::custom_executors::Room>,
     /// What becomes of those that do not do what they have to, and when.
     pub(crate) patience: BTreeMap<ExecutorKey, (Instant, Overdue)>,
     /// What may be given away once more, as the estimator said last.

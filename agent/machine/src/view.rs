@@ -1,7 +1,7 @@
 //! What endpoints show of an agent.
 
 use crate::{
-    knowledge::Task,
+    state::Task,
     machine::Machine,
     output::{AgentView, FrameworkView, TaskView},
 };

@@ -9,7 +9,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_agent_machine::{
     Machine, Options,
-    gate::{self, Gate, Order},
+    checkpoint_barrier::{self, Gate, Order},
     input::{ContainerEvent, Ended, Input, Intervals, LinkId, RecoveredState},
     model::{
         link::{self, agent_message, master_message},
@@ -132,7 +132,7 @@ impl World {
         world
     }
 
-    fn step(&mut self, input: gate::Input) -> gate::Output {
+    fn step(&mut self, input: checkpoint_barrier::Input) -> checkpoint_barrier::Output {
         let wall = WallTime(self.now as f64 / 1e9);
         let output = self.gate.step(Instant(self.now), wall, input);
         self.gate.machine().check_invariants();
@@ -141,7 +141,7 @@ impl World {
 
     /// An input whose effects reach the disk and the world, if the disk takes them.
     fn live(&mut self, input: Input) {
-        for input in [gate::Input::Machine(input), gate::Input::Flush] {
+        for input in [checkpoint_barrier::Input::Machine(input), checkpoint_barrier::Input::Flush] {
             let mut next = Some(input);
             while let Some(input) = next.take() {
                 let output = self.step(input);
@@ -151,23 +151,23 @@ impl World {
         }
     }
 
-    fn obey(&mut self, order: Order) -> gate::Input {
+    fn obey(&mut self, order: Order) -> checkpoint_barrier::Input {
         match order {
             Order::Write { records, .. } => {
                 if self.full {
                     match self.room.checked_sub(records.len()) {
                         Some(left) => self.room = left,
-                        None => return gate::Input::Refused,
+                        None => return checkpoint_barrier::Input::Refused,
                     }
                 }
                 self.disk.extend(records.iter().cloned());
             }
             Order::Release => self.room = RESERVE,
-            Order::Reserve | Order::Rewrite(_) if self.full => return gate::Input::Refused,
+            Order::Reserve | Order::Rewrite(_) if self.full => return checkpoint_barrier::Input::Refused,
             Order::Reserve => {}
             Order::Rewrite(records) => self.disk = records,
         }
-        gate::Input::Done {
+        checkpoint_barrier::Input::Done {
             long: self.disk.len() > LONG,
         }
     }
@@ -340,7 +340,7 @@ impl World {
                 if early {
                     // What never reached the disk never left.
                     self.now += 1_000_000_000;
-                    for input in [gate::Input::Machine(Input::Tick), gate::Input::Flush] {
+                    for input in [checkpoint_barrier::Input::Machine(Input::Tick), checkpoint_barrier::Input::Flush] {
                         let output = self.step(input);
                         self.let_out(output.leave);
                     }

@@ -6,7 +6,7 @@
 use crate::shell::{
     gc::Collector,
     machine_thread::Inbox,
-    spec::{self, Context},
+    container_spec::{self, Context},
     volumes::Volumes,
 };
 use std::{
@@ -22,7 +22,7 @@ use tepui_agent_machine::{
 };
 use tepui_containerizer::{
     self as containerizer, ContainerSpec, Containerizer, Error, FailureClass, Limitation,
-    docker::parameters, sandbox, users, view::View,
+    docker::parameters, sandbox, users, sandbox_paths::View,
 };
 use tokio::sync::mpsc;
 
@@ -196,7 +196,7 @@ impl Containers {
         self.context
             .permit(&launch)
             .map_err(|it| (it, NotLaunched::Unauthorized))?;
-        let spec = spec::spec(&launch, &self.context).map_err(failed)?;
+        let spec = container_spec::spec(&launch, &self.context).map_err(failed)?;
         let mut owner = None;
         if let Some(name) = &spec.user {
             let name = name.clone();
@@ -228,7 +228,7 @@ impl Containers {
                 .map_err(|it| failed(it.to_string()))?
                 .map_err(failed)?;
         }
-        if let Some(reader) = spec::reader(&launch.task) {
+        if let Some(reader) = container_spec::reader(&launch.task) {
             let readers = self.containerizer.readers();
             readers.expect(&spec.container_id, reader);
         }
@@ -255,7 +255,7 @@ impl Containers {
 
     /// What cannot be given to an executor leaves it where it was.
     async fn resize(&self, id: &str, resources: &[wire::Resource]) {
-        let resized = match spec::amounts_of(resources, &self.context) {
+        let resized = match container_spec::amounts_of(resources, &self.context) {
             Ok(amounts) => {
                 let resized = self.containerizer.resize(id, &amounts).await;
                 resized.map_err(|error| tepui_errors::chain(&error))

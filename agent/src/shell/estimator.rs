@@ -6,8 +6,8 @@
 //! last intervals. Only cpus: they can be taken back at any time, by shares; memory cannot.
 
 use crate::{
-    doors::app::statistics,
-    endpoints::{containers::running, values},
+    api::context::statistics,
+    render::{containers::running, values},
     shell::machine_thread::Inbox,
 };
 use anyhow::Context;

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tepui_agent_machine::{gc::Schedule, model::time::WallTime};
-use tepui_containerizer::{sandbox, view::View};
+use tepui_containerizer::{sandbox, sandbox_paths::View};
 use tepui_server::files::Files;
 
 #[derive(Debug)]

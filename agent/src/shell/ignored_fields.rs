@@ -232,7 +232,7 @@ fn remove_docker_volumes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::fields;
+    use crate::shell::task_field_support;
     use serde_json::{Value, json};
     use tepui_containerizer::Kind;
     use tepui_server::proto::json::decode;
@@ -356,7 +356,7 @@ mod tests {
                 let removed: Vec<&str> = remove(&mut task).iter().map(|it| it.field).collect();
                 assert_eq!(removed, [rule.field], "{task:?}");
                 assert!(remove(&mut task).is_empty(), "{} is still set", rule.field);
-                assert_eq!(fields::check(&task, kind), Ok(()));
+                assert_eq!(task_field_support::check(&task, kind), Ok(()));
             }
             for container in keeping {
                 let original = task(container, &fields);

@@ -5,7 +5,7 @@
 
 use crate::{
     checkpoint::Log,
-    doors::metrics::Counters,
+    api::metrics::Counters,
     shell::{
         clock::Clock, containers::Containers, executors::Executors, master_links::Links,
         volumes::Volumes,
@@ -14,7 +14,7 @@ use crate::{
 use std::{io, sync::Arc};
 use tepui_agent_machine::{
     Standing,
-    gate::{self, Gate, Order},
+    checkpoint_barrier::{self, Gate, Order},
     input::Input,
     output::{AgentView, Leave, ProcessCommand},
 };
@@ -140,7 +140,7 @@ pub(crate) fn start(
 
 impl Loop {
     fn run(&mut self, events: &flume::Receiver<Event>) {
-        self.tell(gate::Input::Flush);
+        self.tell(checkpoint_barrier::Input::Flush);
         loop {
             let mut stop = false;
             let mut views = Vec::new();
@@ -150,7 +150,7 @@ impl Loop {
                     let mut next = Some(event);
                     while let Some(event) = next.take() {
                         match event {
-                            Event::Input(input) => self.tell(gate::Input::Machine(input)),
+                            Event::Input(input) => self.tell(checkpoint_barrier::Input::Machine(input)),
                             Event::View(answer) => views.push(answer),
                             Event::Executor(framework, executor, answer) => {
                                 let machine = self.gate.machine();
@@ -167,13 +167,13 @@ impl Loop {
                         }
                     }
                 }
-                Ok(None) => self.tell(gate::Input::Machine(Input::Tick)),
+                Ok(None) => self.tell(checkpoint_barrier::Input::Machine(Input::Tick)),
                 // Nobody is left to hand anything in.
                 Err(()) => stop = true,
             }
             self.tell(match stop {
-                true => gate::Input::LastFlush,
-                false => gate::Input::Flush,
+                true => checkpoint_barrier::Input::LastFlush,
+                false => checkpoint_barrier::Input::Flush,
             });
             for answer in views {
                 // Who asked may have gone.
@@ -204,7 +204,7 @@ impl Loop {
     }
 
     /// Steps the gate, and does what it says until it waits for inputs.
-    fn tell(&mut self, input: gate::Input) {
+    fn tell(&mut self, input: checkpoint_barrier::Input) {
         let mut next = Some(input);
         while let Some(input) = next.take() {
             let output = self.gate.step(self.clock.now(), self.clock.wall(), input);
@@ -214,7 +214,7 @@ impl Loop {
     }
 
     /// Asks the disk, and says what became of it.
-    fn obey(&mut self, order: Order) -> gate::Input {
+    fn obey(&mut self, order: Order) -> checkpoint_barrier::Input {
         let result = match order {
             Order::Write { volumes, records } => {
                 for command in &volumes {
@@ -238,10 +238,10 @@ impl Loop {
             }),
         };
         match result {
-            Ok(()) => gate::Input::Done {
+            Ok(()) => checkpoint_barrier::Input::Done {
                 long: self.log.wants_compaction(),
             },
-            Err(_) => gate::Input::Refused,
+            Err(_) => checkpoint_barrier::Input::Refused,
         }
     }
 

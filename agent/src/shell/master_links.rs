@@ -5,8 +5,8 @@
 //! link that is there already; the machine knows of links with an invitation alone.
 
 use crate::{
-    doors::metrics::Counters,
-    shell::{machine_thread::Inbox, relay::Readers},
+    api::metrics::Counters,
+    shell::{machine_thread::Inbox, reverse_proxy::Readers},
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::Rng;
@@ -25,10 +25,10 @@ use tepui_agent_machine::{
 use tepui_server::{
     body::MAX_BODY,
     links::{Declined, Link},
-    pieces,
+    chunking,
     proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
     reload::Live,
-    repeats::Repeats,
+    log_throttle::Repeats,
     version,
 };
 use tepui_tls::Client as Tls;
@@ -330,7 +330,7 @@ impl Links {
             open.messages.fetch_sub(length, Relaxed);
             return;
         }
-        for frame in pieces::cut(frame) {
+        for frame in chunking::cut(frame) {
             if open.frames.try_send(frame).is_err() {
                 open.control.close(Duration::ZERO);
                 return;
@@ -341,7 +341,7 @@ impl Links {
     /// Tells every master that leads, if it has the time for it: nobody misses this.
     pub(crate) fn tell(&self, message: &AgentMessage) {
         for open in self.lock().open.values() {
-            let frames = pieces::cut(message.clone());
+            let frames = chunking::cut(message.clone());
             // Whole or not at all: what follows on pieces would not be understood.
             if let Ok(places) = open.frames.try_reserve_many(frames.len()) {
                 places

@@ -1,7 +1,7 @@
 //! The folders of persistent volumes: made with their operation, destroyed with theirs and
 //! never otherwise.
 
-use crate::shell::spec::volume_path;
+use crate::shell::container_spec::volume_path;
 use std::{
     collections::BTreeSet,
     ffi::OsString,

@@ -8,7 +8,7 @@
 //! Changes are charged at once, but a list is put in order again by [`Tree::settle`] alone: an
 //! order stays as it is while one agent is divided.
 
-mod check;
+mod invariants;
 mod volumes;
 mod walk;
 
@@ -16,10 +16,10 @@ pub(crate) use walk::Walk;
 
 use crate::{
     amounts::Amounts,
-    bits::Bits,
+    bitset::Bits,
     index::{self, Index},
     quota::Quotas,
-    ranks::Ranks,
+    tie_break::Ranks,
     share::{Scale, Share, UNIT_WEIGHT},
 };
 use std::{

@@ -1,7 +1,7 @@
 //! The way through the tree: who is asked first, and who next.
 
 use super::{ROOT, Tree};
-use crate::bits::Bits;
+use crate::bitset::Bits;
 
 /// A walk over the listed clients in order, without those to skip. The tree's order must not
 /// change meanwhile; what clients hold may.

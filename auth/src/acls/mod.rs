@@ -8,11 +8,11 @@
 //! - Nobody in particular, and nothing in particular, fit only rules about all or none.
 
 mod actions;
-mod read;
-mod rules;
+mod parse;
+mod authorizer;
 
 pub use actions::{Action, Objects, Row, Side, Unruled};
-pub use rules::{Forbidden, Operators, Rules};
+pub use authorizer::{Forbidden, Operators, Rules};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +106,7 @@ impl Acls {
     /// # Errors
     /// It is not JSON, or a rule says what it cannot mean.
     pub fn parse(text: &str) -> Result<(Acls, Vec<String>), Error> {
-        read::acls(text)
+        parse::acls(text)
     }
 
     /// What the first rule that is about this request says; nothing when there is none.

@@ -1,12 +1,12 @@
 //! `cell`: a whole cell with machines of several kinds and a mix of work like in public traces.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, Took, take},
+    measurement::{Measure, Took, take},
     random::Random,
     result::Unit,
     workload::Workload,
@@ -49,8 +49,8 @@ pub(super) static WORKLOAD: Workload = Workload {
     about: "machines of six kinds, production before batch before free work; tasks end and come \
             anew while the cell is as full as it is told to be",
     parameters: &[
-        world::agents(12_500),
-        world::frameworks(200),
+        fixture::agents(12_500),
+        fixture::frameworks(200),
         number("full_percent", 80, 1, 95, "cpus that are wanted, of all"),
         number(
             "filling",
@@ -127,11 +127,11 @@ fn cell(measure: &Measure) -> Cell {
         let (of_this, mem) = machine(at);
         cpus += of_this * 1_000;
         let mut total = amount(of_this * 1_000, mem * 1_024);
-        total.add(&world::resources("disk:1000000;ports:[31000-32000]"));
-        let id = world::agent_id(at);
+        total.add(&fixture::resources("disk:1000000;ports:[31000-32000]"));
+        let id = fixture::agent_id(at);
         world
             .allocator
-            .add_agent(&id, world::agent(at, &total), true);
+            .add_agent(&id, fixture::agent(at, &total), true);
         ids.push(id);
     }
     let wanted = cpus / 100 * measure.number("full_percent") as i64;
@@ -149,7 +149,7 @@ fn cell(measure: &Measure) -> Cell {
             _ => 2,
         };
         let role = Role::from(format!("{}/team-{}", TIERS[tier].0, at % 10));
-        let id = world::framework_id(at);
+        let id = fixture::framework_id(at);
         let spec = FrameworkSpec {
             roles: [role.clone()].into(),
             active: true,
@@ -201,7 +201,7 @@ impl Cell {
 
     /// Fills an offer with tasks while the framework wants any: how many.
     fn fill(&mut self, offer: &tepui_allocator::Allotment) -> u64 {
-        let at = world::number_of(offer.framework.as_str()) as usize;
+        let at = fixture::number_of(offer.framework.as_str()) as usize;
         let framework = &mut self.frameworks[at];
         let (_, _, _, _, cpus, mem, seconds) = TIERS[framework.tier];
         let free = |it: Option<Scalar>| it.map_or(0, Scalar::as_millis);
@@ -226,7 +226,7 @@ impl Cell {
             let lasts = Duration::from_secs_f64(seconds.clamp(1.0, 1e6));
             self.running.push(Reverse(Running {
                 ends_at: (self.world.now + lasts).as_nanos(),
-                agent: world::number_of(offer.agent.as_str()) as u32,
+                agent: fixture::number_of(offer.agent.as_str()) as u32,
                 framework: at as u32,
                 cpus,
                 mem,
@@ -242,7 +242,7 @@ impl Cell {
 
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     let mut cell = cell(measure);
     let filling = measure.number("filling");
     measure.begin("cycles", filling + measure.repeats);

@@ -1,12 +1,12 @@
 //! `churn`: agents come to a full cluster and go.
 
 use super::{
-    bare, incremental,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES},
+    baseline, incremental,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, take},
+    measurement::{Measure, take},
     workload::{ANY, By, Goal, Workload},
 };
 use anyhow::Result;
@@ -20,9 +20,9 @@ pub(super) static WORKLOAD: Workload = Workload {
     name: "churn",
     about: "agents come to a cluster that is given away whole, are given away, and go",
     parameters: &[
-        world::agents(10_000),
-        world::frameworks(1_000),
-        world::roles(10),
+        fixture::agents(10_000),
+        fixture::frameworks(1_000),
+        fixture::roles(10),
         number("batch", 100, 1, 100_000, "agents that come together"),
     ],
     size: Some("agents"),
@@ -68,14 +68,14 @@ pub(super) static WORKLOAD: Workload = Workload {
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let batch = measure.number("batch");
-    bare::measure(measure, batch, frameworks);
+    baseline::measure(measure, batch, frameworks);
     let (mut world, _) = incremental::full(measure)?;
-    let total = world::machine();
+    let total = fixture::machine();
     measure.begin("coming and going", measure.repeats);
     let mut next = agents;
     for _ in 0..measure.repeats {
         let come = |first: u64| -> Vec<_> {
-            let of = |at| (world::agent_id(at), world::agent(at, &total));
+            let of = |at| (fixture::agent_id(at), fixture::agent(at, &total));
             (first..first + batch).map(of).collect()
         };
         // Once without anything being given away.
@@ -97,7 +97,7 @@ fn run(measure: &mut Measure) -> Result<()> {
             world.allocator.add_agent(&id, spec, true);
         }
         let cycle = world.cycle();
-        world::expect(CYCLE, cycle.allotments.len(), batch)?;
+        fixture::expect(CYCLE, cycle.allotments.len(), batch)?;
         cycle.measured(measure, CYCLE);
         let (took, ()) = take(|| ids.iter().for_each(|it| world.allocator.remove_agent(it)));
         measure.each(ADD_GIVEN, took, batch);

@@ -1,13 +1,13 @@
 //! `decline`: everything is offered, and declined for ever, until nobody is left to offer to.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, Cycle, FOR_EVER, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, Cycle, FOR_EVER, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     memory,
     parameters::{Values, number},
-    point::Measure,
+    measurement::Measure,
     random::Random,
     result::Unit,
     workload::{ANY, By, Goal, Workload},
@@ -33,14 +33,14 @@ pub(super) static WORKLOAD: Workload = Workload {
     about: "agents of 24 cpus, of which 16 and 16 ranges of ports are in use, are offered round \
             after round, and declined for ever",
     parameters: &[
-        world::agents(10_000),
-        world::frameworks(1_000),
-        world::roles(1),
+        fixture::agents(10_000),
+        fixture::frameworks(1_000),
+        fixture::roles(1),
         number(
             "rounds",
             0,
             0,
-            world::MAX_FRAMEWORKS,
+            fixture::MAX_FRAMEWORKS,
             "rounds of declines; 0 for one a framework, after which nothing can be offered",
         ),
     ],
@@ -50,14 +50,14 @@ pub(super) static WORKLOAD: Workload = Workload {
     goals: &[
         Goal {
             metric: FIRST,
-            by: By::Ratio(bare::LOOP),
+            by: By::Ratio(baseline::LOOP),
             must: 30.0,
             aim: 10.0,
             sizes: (0, 100_000),
         },
         Goal {
             metric: FIRST,
-            by: By::Ratio(bare::LOOP),
+            by: By::Ratio(baseline::LOOP),
             must: 50.0,
             aim: 50.0,
             sizes: (100_001, u64::MAX),
@@ -108,15 +108,15 @@ fn world(measure: &Measure) -> World {
     let roles = measure.number("roles");
     let mut world = World::new(measure.seed);
     world.frameworks(frameworks, roles);
-    let total = world::resources("cpus:24;mem:4096;disk:4096;ports:[31000-32000]");
+    let total = fixture::resources("cpus:24;mem:4096;disk:4096;ports:[31000-32000]");
     world.agents(agents, &total);
     let mut random = measure.random(2);
     for at in 0..agents {
         let framework = at % frameworks;
-        let mut used: Resources = world::resources("cpus:16");
+        let mut used: Resources = fixture::resources("cpus:16");
         used.push(used_ports(&mut random));
-        let used = used.allocate(&world::role(framework, roles));
-        let (framework, agent) = (world::framework_id(framework), world::agent_id(at));
+        let used = used.allocate(&fixture::role(framework, roles));
+        let (framework, agent) = (fixture::framework_id(framework), fixture::agent_id(at));
         world.allocator.add_allocation(&framework, &agent, &used);
     }
     world
@@ -124,12 +124,12 @@ fn world(measure: &Measure) -> World {
 
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     measure.begin(FIRST, measure.repeats);
     for sample in 1..=measure.repeats {
         let mut world = world(measure);
         let cycle = world.cycle();
-        world::expect(FIRST, cycle.allotments.len(), agents)?;
+        fixture::expect(FIRST, cycle.allotments.len(), agents)?;
         cycle.measured(measure, FIRST);
         if !measure.step() {
             return Ok(());
@@ -168,11 +168,11 @@ fn pile_up(measure: &mut Measure, mut world: World, mut cycle: Cycle) -> Result<
         cycle = world.cycle();
         let next = round + 1;
         if round >= frameworks {
-            world::expect(NOTHING, cycle.allotments.len(), 0)?;
+            fixture::expect(NOTHING, cycle.allotments.len(), 0)?;
             cycle.measured(measure, NOTHING);
             break;
         }
-        world::expect("a round", cycle.allotments.len(), agents)?;
+        fixture::expect("a round", cycle.allotments.len(), agents)?;
         let middle = rounds.div_ceil(2);
         if (middle.saturating_sub(2)..middle.saturating_sub(2) + WINDOW).contains(&next) {
             cycle.measured(measure, MIDDLE);

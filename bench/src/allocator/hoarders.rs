@@ -5,12 +5,12 @@
 //! then on. Masters look up to fifty times in an allocation interval; what is counted is intervals.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, take},
+    measurement::{Measure, take},
     result::Unit,
     workload::{ANY, By, Goal, Workload},
 };
@@ -29,9 +29,9 @@ pub(super) static WORKLOAD: Workload = Workload {
     about: "a thousand frameworks keep every offer and answer none; then one comes that wants \
             something, and offers that it waits for are taken back",
     parameters: &[
-        world::agents(1_000),
-        world::frameworks(1_000),
-        world::roles(10),
+        fixture::agents(1_000),
+        fixture::frameworks(1_000),
+        fixture::roles(10),
         number(
             "patience",
             20,
@@ -60,23 +60,23 @@ pub(super) static WORKLOAD: Workload = Workload {
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let (roles, patience) = (measure.number("roles"), measure.number("patience"));
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     measure.begin("waiting", measure.repeats);
     for repeat in 0..measure.repeats {
         let mut world = World::new(measure.seed + repeat);
         world.frameworks(frameworks, roles);
-        world.agents(agents, &world::machine());
+        world.agents(agents, &fixture::machine());
         let cycle = world.cycle();
-        world::expect(HOARD, cycle.allotments.len(), agents)?;
+        fixture::expect(HOARD, cycle.allotments.len(), agents)?;
         cycle.measured(measure, HOARD);
         let mut held = Vec::new();
         let hold = |now: Instant, all: Vec<Allotment>, held: &mut Vec<(Instant, Allotment)>| {
             held.extend(all.into_iter().map(|it| (now, it)));
         };
         hold(world.now, cycle.allotments, &mut held);
-        let newcomer = world::framework_id(frameworks);
+        let newcomer = fixture::framework_id(frameworks);
         let spec = FrameworkSpec {
-            roles: [world::role(frameworks, roles)].into(),
+            roles: [fixture::role(frameworks, roles)].into(),
             active: true,
             ..FrameworkSpec::default()
         };
@@ -84,7 +84,7 @@ fn run(measure: &mut Measure) -> Result<()> {
         let (mut looks, mut served) = (0, false);
         while !served && looks < patience * u64::from(LOOKS_PER_INTERVAL) {
             looks += 1;
-            world.now = world.now + world::INTERVAL / LOOKS_PER_INTERVAL;
+            world.now = world.now + fixture::INTERVAL / LOOKS_PER_INTERVAL;
             let (took, taken) = take(|| take_back(&mut world, &mut held));
             measure.each(LOOK, took, 1);
             measure.count(LOOK, "offers taken back", taken as f64);
@@ -114,7 +114,7 @@ fn take_back(world: &mut World, held: &mut Vec<(Instant, Allotment)>) -> usize {
     const BUDGET: usize = 2_048;
     let offered: BTreeSet<&FrameworkId> = held.iter().map(|(_, it)| &it.framework).collect();
     let mut waiting = world.allocator.waiting(|it| !offered.contains(it));
-    let patience = waiting.patience(world::INTERVAL, held.len());
+    let patience = waiting.patience(fixture::INTERVAL, held.len());
     let (now, mut budget) = (world.now, BUDGET);
     let mut taken = Vec::new();
     for (at, (made_at, it)) in held.iter().enumerate() {

@@ -1,12 +1,12 @@
 //! `incremental`: a few agents of a full cluster become free; only they should cost anything.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, take},
+    measurement::{Measure, take},
     workload::{ANY, By, Goal, Workload},
 };
 use anyhow::Result;
@@ -20,14 +20,14 @@ pub(super) static WORKLOAD: Workload = Workload {
     name: "incremental",
     about: "k agents of a cluster that is given away whole become free, and are given again",
     parameters: &[
-        world::agents(10_000),
-        world::frameworks(1_000),
-        world::roles(10),
+        fixture::agents(10_000),
+        fixture::frameworks(1_000),
+        fixture::roles(10),
         number(
             "changed",
             100,
             1,
-            world::MAX_AGENTS,
+            fixture::MAX_AGENTS,
             "agents that change at a time: k",
         ),
     ],
@@ -52,13 +52,13 @@ pub(super) fn full(measure: &Measure) -> Result<(World, Vec<u32>)> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let mut world = World::new(measure.seed);
     world.frameworks(frameworks, measure.number("roles"));
-    world.agents(agents, &world::machine());
+    world.agents(agents, &fixture::machine());
     let given = world.cycle().allotments;
-    world::expect("the first round", given.len(), agents)?;
+    fixture::expect("the first round", given.len(), agents)?;
     let mut holders = vec![0; agents as usize];
     for it in given {
-        let agent = world::number_of(it.agent.as_str()) as usize;
-        holders[agent] = world::number_of(it.framework.as_str()) as u32;
+        let agent = fixture::number_of(it.agent.as_str()) as usize;
+        holders[agent] = fixture::number_of(it.framework.as_str()) as u32;
     }
     Ok((world, holders))
 }
@@ -72,9 +72,9 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn new(frameworks: u64, roles: u64) -> Names {
-        let part = |it: u64| world::machine().allocate(&world::role(it, roles));
+        let part = |it: u64| fixture::machine().allocate(&fixture::role(it, roles));
         Names {
-            frameworks: (0..frameworks).map(world::framework_id).collect(),
+            frameworks: (0..frameworks).map(fixture::framework_id).collect(),
             parts: (0..roles).map(part).collect(),
         }
     }
@@ -89,7 +89,7 @@ impl Names {
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let changed = measure.number("changed").min(agents);
-    bare::measure(measure, changed, frameworks);
+    baseline::measure(measure, changed, frameworks);
     let (mut world, mut holders) = full(measure)?;
     let names = Names::new(frameworks, measure.number("roles"));
     let mut random = measure.random(3);
@@ -98,7 +98,7 @@ fn run(measure: &mut Measure) -> Result<()> {
         let picked = random.distinct(changed, agents);
         let picked: Vec<_> = picked
             .iter()
-            .map(|it| (*it, world::agent_id(*it)))
+            .map(|it| (*it, fixture::agent_id(*it)))
             .collect();
         let (freeing, ()) = take(|| {
             for (at, agent) in &picked {
@@ -109,7 +109,7 @@ fn run(measure: &mut Measure) -> Result<()> {
             }
         });
         let cycle = world.cycle();
-        world::expect(CHANGE, cycle.allotments.len(), changed)?;
+        fixture::expect(CHANGE, cycle.allotments.len(), changed)?;
         let mut both = freeing;
         both.time += cycle.took.time;
         both.memory.bytes += cycle.took.memory.bytes;
@@ -117,8 +117,8 @@ fn run(measure: &mut Measure) -> Result<()> {
         measure.count(CHANGE, "agents", changed as f64);
         cycle.measured(measure, CYCLE);
         for it in cycle.allotments {
-            let agent = world::number_of(it.agent.as_str()) as usize;
-            holders[agent] = world::number_of(it.framework.as_str()) as u32;
+            let agent = fixture::number_of(it.agent.as_str()) as usize;
+            holders[agent] = fixture::number_of(it.framework.as_str()) as u32;
         }
         world.cycle().measured(measure, IDLE);
         if !measure.step() {

@@ -3,19 +3,19 @@
 //! Each measures [`bare`] in the same run: the loop that every allocator of this kind contains,
 //! and nothing else.
 
-mod bare;
+mod baseline;
 mod cell;
 mod churn;
 mod decline;
 mod hoarders;
 mod incremental;
 mod multi_framework;
-mod picky;
+mod constraints;
 mod quota;
 mod reservations;
 mod suppress_revive;
 mod trace_allocator;
-mod world;
+mod fixture;
 
 use crate::harness::workload::Workload;
 
@@ -28,7 +28,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &reservations::WORKLOAD,
     &quota::WORKLOAD,
     &multi_framework::WORKLOAD,
-    &picky::WORKLOAD,
+    &constraints::WORKLOAD,
     &hoarders::WORKLOAD,
     &cell::WORKLOAD,
     &trace_allocator::WORKLOAD,

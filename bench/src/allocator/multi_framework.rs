@@ -1,12 +1,12 @@
 //! `multi-framework`: services, builds and analytics together, until every task has a place.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, Took, take},
+    measurement::{Measure, Took, take},
     result::Unit,
     workload::Workload,
 };
@@ -88,7 +88,7 @@ fn clients(measure: &Measure) -> Vec<(Role, Client)> {
         ("analytics", "analytics_tasks", "cpus:1;mem:8192"),
     ] {
         let role = Role::from(name);
-        let task = world::resources(resources).allocate(&role);
+        let task = fixture::resources(resources).allocate(&role);
         for _ in 0..measure.number(name) {
             let missing = measure.number(tasks);
             let task = task.clone();
@@ -104,7 +104,7 @@ fn run(measure: &mut Measure) -> Result<()> {
     if frameworks == 0 {
         bail!("services, builds and analytics are all 0; expected a framework");
     }
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     measure.begin("placing", measure.repeats);
     for _ in 0..measure.repeats {
         place_all(measure)?;
@@ -124,11 +124,11 @@ fn place_all(measure: &mut Measure) -> Result<()> {
             active: true,
             ..FrameworkSpec::default()
         };
-        let id = world::framework_id(clients.len() as u64);
+        let id = fixture::framework_id(clients.len() as u64);
         world.allocator.add_framework(&id, spec);
         clients.push(client);
     }
-    let machine = world::resources("cpus:64;mem:499712;disk:1000000;ports:[31000-32000]");
+    let machine = fixture::resources("cpus:64;mem:499712;disk:1000000;ports:[31000-32000]");
     world.agents(measure.number("agents"), &machine);
     let most = measure.number("tasks_per_offer");
     let mut missing: u64 = clients.iter().map(|it| it.missing).sum();
@@ -141,7 +141,7 @@ fn place_all(measure: &mut Measure) -> Result<()> {
         add(&mut together, cycle.took);
         let placed: u64 = missing;
         for it in &cycle.allotments {
-            let client = &mut clients[world::number_of(it.framework.as_str()) as usize];
+            let client = &mut clients[fixture::number_of(it.framework.as_str()) as usize];
             let (took, used) = take(|| use_offer(&mut world, client, it, most));
             add(&mut together, took);
             missing -= used;

@@ -1,12 +1,12 @@
 //! `quota`: what quotas cost a cycle, against the same cycle without any.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::{choice, number},
-    point::Measure,
+    measurement::Measure,
     workload::{ANY, By, Goal, Workload},
 };
 use anyhow::Result;
@@ -22,9 +22,9 @@ pub(super) static WORKLOAD: Workload = Workload {
     name: "quota",
     about: "the same cluster with and without quotas, in turn; all of it is given away either way",
     parameters: &[
-        world::agents(10_000),
-        world::frameworks(1_000),
-        world::roles(100),
+        fixture::agents(10_000),
+        fixture::frameworks(1_000),
+        fixture::roles(100),
         number(
             "quota_percent",
             50,
@@ -78,7 +78,7 @@ fn world(measure: &Measure, has_quota: bool) -> World {
     let roles = measure.number("roles");
     let mut world = World::new(measure.seed);
     world.frameworks(frameworks, roles);
-    world.agents(agents, &world::machine());
+    world.agents(agents, &fixture::machine());
     let kind = measure.values.text("kind");
     let share = agents as f64 / roles as f64;
     let with_quota = roles * measure.number("quota_percent") / 100;
@@ -104,7 +104,7 @@ fn world(measure: &Measure, has_quota: bool) -> World {
 
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     measure.begin("rounds in turn", measure.repeats);
     for repeat in 0..measure.repeats {
         let sides = [(false, WITHOUT, AGAIN_WITHOUT), (true, WITH, AGAIN_WITH)];
@@ -115,7 +115,7 @@ fn run(measure: &mut Measure) -> Result<()> {
             cycle.measured(measure, first);
             let given = cycle.allotments.len();
             if !has_quota {
-                world::expect(first, given, agents)?;
+                fixture::expect(first, given, agents)?;
             }
             world.give_all_back(&cycle.allotments, None);
             drop(cycle);

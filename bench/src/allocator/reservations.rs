@@ -1,12 +1,12 @@
 //! `reservations`: one agent with thousands of reservations that are all different.
 
 use super::{
-    bare,
-    world::{self, World},
+    baseline,
+    fixture::{self, World},
 };
 use crate::harness::{
     parameters::number,
-    point::{Measure, take},
+    measurement::{Measure, take},
     workload::{By, Goal, Workload},
 };
 use anyhow::Result;
@@ -40,7 +40,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             "frameworks",
             1_600,
             1,
-            world::MAX_FRAMEWORKS,
+            fixture::MAX_FRAMEWORKS,
             "frameworks, each in a role of its own",
         ),
     ],
@@ -66,7 +66,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     memory: |values| {
         // Each is in the total, in what is available, in an allotment and in views of both.
         values.number("reservations") * 6_000
-            + values.number("frameworks") * world::FRAMEWORK_BYTES
+            + values.number("frameworks") * fixture::FRAMEWORK_BYTES
             + (64 << 20)
     },
     run,
@@ -96,9 +96,9 @@ fn reserved(at: u64, frameworks: u64, generation: u64) -> Resource {
 
 fn run(measure: &mut Measure) -> Result<()> {
     let (reservations, frameworks) = (measure.number("reservations"), measure.number("frameworks"));
-    bare::measure(measure, reservations, frameworks);
+    baseline::measure(measure, reservations, frameworks);
     let mut world = World::new(measure.seed);
-    let ids: Vec<FrameworkId> = (0..frameworks).map(world::framework_id).collect();
+    let ids: Vec<FrameworkId> = (0..frameworks).map(fixture::framework_id).collect();
     for (at, id) in ids.iter().enumerate() {
         let spec = FrameworkSpec {
             roles: [role_of(at as u64)].into(),
@@ -112,17 +112,17 @@ fn run(measure: &mut Measure) -> Result<()> {
     }
     let mut generations = vec![0_u64; reservations as usize];
     let total = |generations: &[u64]| -> Resources {
-        let mut all = world::resources("cpus:16;mem:65536");
+        let mut all = fixture::resources("cpus:16;mem:65536");
         let each = generations.iter().zip(0..);
         for (generation, at) in each {
             all.push(reserved(at, frameworks, *generation));
         }
         all
     };
-    let agent = world::agent_id(0);
+    let agent = fixture::agent_id(0);
     world
         .allocator
-        .add_agent(&agent, world::agent(0, &total(&generations)), true);
+        .add_agent(&agent, fixture::agent(0, &total(&generations)), true);
     let mut held = world.cycle();
     held.measured(measure, FIRST);
     let mut random = measure.random(4);

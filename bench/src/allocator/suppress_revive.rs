@@ -1,12 +1,12 @@
 //! `suppress-revive`: frameworks that want nothing for a while, and then something again.
 
 use super::{
-    bare,
-    world::{self, AGENT_BYTES, FOR_EVER, FRAMEWORK_BYTES, World},
+    baseline,
+    fixture::{self, AGENT_BYTES, FOR_EVER, FRAMEWORK_BYTES, World},
 };
 use crate::harness::{
     parameters::{Values, number},
-    point::{Measure, take},
+    measurement::{Measure, take},
     workload::{ANY, By, Goal, Workload},
 };
 use anyhow::Result;
@@ -22,9 +22,9 @@ pub(super) static WORKLOAD: Workload = Workload {
     name: "suppress-revive",
     about: "most frameworks suppress offers and revive them again, everything is free meanwhile",
     parameters: &[
-        world::agents(10_000),
-        world::frameworks(1_000),
-        world::roles(10),
+        fixture::agents(10_000),
+        fixture::frameworks(1_000),
+        fixture::roles(10),
         number(
             "suppressed_percent",
             90,
@@ -39,7 +39,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     goals: &[
         Goal {
             metric: ALL,
-            by: By::Ratio(bare::LOOP),
+            by: By::Ratio(baseline::LOOP),
             must: 30.0,
             aim: 10.0,
             sizes: ANY,
@@ -62,18 +62,18 @@ pub(super) static WORKLOAD: Workload = Workload {
 fn run(measure: &mut Measure) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let suppressed = (frameworks * measure.number("suppressed_percent") / 100).min(frameworks - 1);
-    bare::measure(measure, agents, frameworks);
+    baseline::measure(measure, agents, frameworks);
     let mut world = World::new(measure.seed);
     world.frameworks(frameworks, measure.number("roles"));
-    world.agents(agents, &world::machine());
-    let ids: Vec<_> = (0..frameworks).map(world::framework_id).collect();
+    world.agents(agents, &fixture::machine());
+    let ids: Vec<_> = (0..frameworks).map(fixture::framework_id).collect();
     let quiet = &ids[..suppressed as usize];
     // The last one is never among those.
     let last = &ids[frameworks as usize - 1];
     measure.begin("suppressing and reviving", measure.repeats);
     for _ in 0..measure.repeats {
         let cycle = world.cycle();
-        world::expect(ALL, cycle.allotments.len(), agents)?;
+        fixture::expect(ALL, cycle.allotments.len(), agents)?;
         cycle.measured(measure, ALL);
         let (took, ()) = take(|| {
             quiet
@@ -83,7 +83,7 @@ fn run(measure: &mut Measure) -> Result<()> {
         measure.each(SUPPRESS, took, suppressed);
         world.give_all_back(&cycle.allotments, None);
         let cycle = world.cycle();
-        world::expect(MOST, cycle.allotments.len(), agents)?;
+        fixture::expect(MOST, cycle.allotments.len(), agents)?;
         cycle.measured(measure, MOST);
         let (took, ()) = take(|| quiet.iter().for_each(|it| world.allocator.revive(it, &[])));
         measure.each(REVIVE, took, suppressed);
@@ -93,13 +93,13 @@ fn run(measure: &mut Measure) -> Result<()> {
             world.allocator.suppress(it, &[]);
         }
         let cycle = world.cycle();
-        world::expect("for one framework", cycle.allotments.len(), agents)?;
+        fixture::expect("for one framework", cycle.allotments.len(), agents)?;
         world.give_all_back(&cycle.allotments, Some(FOR_EVER));
-        world::expect("declined", world.cycle().allotments.len(), 0)?;
+        fixture::expect("declined", world.cycle().allotments.len(), 0)?;
         let (took, ()) = take(|| world.allocator.revive(last, &[]));
         measure.each(REVIVE_DECLINED, took, 1);
         let cycle = world.cycle();
-        world::expect(AFTER, cycle.allotments.len(), agents)?;
+        fixture::expect(AFTER, cycle.allotments.len(), agents)?;
         cycle.measured(measure, AFTER);
         for it in &ids {
             world.allocator.revive(it, &[]);

@@ -7,14 +7,14 @@
 //! difference.
 
 use super::{
-    bare,
-    world::{self, World},
+    baseline,
+    fixture::{self, World},
 };
 use crate::{
     harness::{
         parameters::number,
-        point::Measure,
-        stop,
+        measurement::Measure,
+        interrupt,
         workload::{ANY, By, Goal, NO_BOUND, Workload},
     },
     trace::{
@@ -46,7 +46,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             alone offers, in the trace's time; response times beside those of a scheduler that \
             sees everything",
     parameters: &[
-        world::agents(500),
+        fixture::agents(500),
         parameters::FILE,
         parameters::jobs(2_000),
         parameters::users(50),
@@ -79,7 +79,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     }],
     memory: |values| {
         // Some tens of tasks a job at a time; the longest jobs have thousands.
-        values.number("agents") * (world::AGENT_BYTES + values.number("users") * 64)
+        values.number("agents") * (fixture::AGENT_BYTES + values.number("users") * 64)
             + values.number("jobs") * 4_000
     },
     run,
@@ -93,10 +93,10 @@ fn run(measure: &mut Measure) -> Result<()> {
         mem: cpus * 4,
     };
     let jobs = trace::jobs(measure, machine, agents)?;
-    bare::measure(
+    baseline::measure(
         measure,
         agents,
-        jobs.len().min(world::MAX_FRAMEWORKS as usize) as u64,
+        jobs.len().min(fixture::MAX_FRAMEWORKS as usize) as u64,
     );
     let by_offers = Offers::new(measure, &jobs, machine, agents).run(measure)?;
     let Some(by_offers) = by_offers else {
@@ -160,7 +160,7 @@ impl<'a> Offers<'a> {
                 continue;
             }
             let (id, role) = (
-                world::framework_id(next.into()),
+                fixture::framework_id(next.into()),
                 Role::from(job.tier.as_str()),
             );
             let spec = FrameworkSpec {
@@ -213,7 +213,7 @@ impl<'a> Offers<'a> {
             if unplaced == 0 && arrived == self.jobs.len() {
                 return Ok(Some(self.ran));
             }
-            if stop::asked() {
+            if interrupt::asked() {
                 return Ok(None);
             }
             if now > last + MOST_SECONDS {
@@ -237,7 +237,7 @@ impl<'a> Offers<'a> {
             let framework = &self.frameworks[self.owners[job as usize] as usize];
             let part = resources(Size::of(&self.jobs[job as usize]), count);
             let part = part.allocate(&framework.role);
-            let agent = world::agent_id(agent.into());
+            let agent = fixture::agent_id(agent.into());
             let (allocator, now) = (&mut self.world.allocator, self.world.now);
             allocator.recover(now, &framework.id, &agent, &part, None);
         }
@@ -245,8 +245,8 @@ impl<'a> Offers<'a> {
 
     /// Uses an offer for what is missing, in the order of arrival: how many tasks.
     fn place(&mut self, offer: &Allotment, now: f64) -> u64 {
-        let at = world::number_of(offer.framework.as_str()) as usize;
-        let agent = world::number_of(offer.agent.as_str()) as u32;
+        let at = fixture::number_of(offer.framework.as_str()) as usize;
+        let agent = fixture::number_of(offer.agent.as_str()) as u32;
         let framework = &mut self.frameworks[at];
         let millis = |it: Option<Scalar>| it.map_or(0, Scalar::as_millis);
         let mut free = Size {

@@ -10,7 +10,7 @@ use super::{
     format,
     result::{Metric, Results, Unit},
     statistics::{self, Interval},
-    stop, table,
+    interrupt, table,
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -132,7 +132,7 @@ pub(crate) fn run(options: &Options) -> Result<i32> {
         true => println!("{}", serde_json::to_string_pretty(&report)?),
         false => print!("{}", print(&report)),
     }
-    Ok(if stop::asked() { stop::INTERRUPTED } else { 0 })
+    Ok(if interrupt::asked() { interrupt::INTERRUPTED } else { 0 })
 }
 
 /// Compares two results.
@@ -314,7 +314,7 @@ fn conclude(
 
 /// Runs both binaries in turn, in alternating order.
 fn interleaved(a: &Path, b: &Path, name: &str, options: &Options) -> Result<Report> {
-    stop::listen();
+    interrupt::listen();
     let progress = ProgressBar::new(u64::from(options.rounds));
     let style = "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} to go";
     progress.set_style(ProgressStyle::with_template(style)?);
@@ -325,7 +325,7 @@ fn interleaved(a: &Path, b: &Path, name: &str, options: &Options) -> Result<Repo
         for turn in 0..2 {
             let side = (turn + round as usize) % 2;
             let results = one_run([a, b][side], name, options)?;
-            if results.interrupted || stop::asked() {
+            if results.interrupted || interrupt::asked() {
                 break 'rounds;
             }
             pair[side] = Some(results);

@@ -1,7 +1,7 @@
 //! Results as they are written and read: one JSON file a run.
 
 use super::{
-    machine::{Machine, Versions},
+    environment::{Machine, Versions},
     statistics,
 };
 use anyhow::{Context, Result, bail};

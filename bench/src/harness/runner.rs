@@ -2,13 +2,13 @@
 
 use super::{
     format,
-    machine::{Machine, Versions},
+    environment::{Machine, Versions},
     memory,
     parameters::{self, Kind, Values},
-    point::Measure,
+    measurement::Measure,
     result::{FORMAT, Point, Results, Standing, Verdict},
     statistics::quantile,
-    stop, table,
+    interrupt, table,
     workload::{By, Goal, NO_BOUND, Workload},
 };
 use anyhow::{Context, Result, bail};
@@ -91,7 +91,7 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &Options) -> Result<
         .iter()
         .any(|it| it.standing == Standing::Missed);
     Ok(match results.interrupted {
-        true => stop::INTERRUPTED,
+        true => interrupt::INTERRUPTED,
         false => i32::from(options.check && missed),
     })
 }
@@ -286,7 +286,7 @@ fn measure(
     seed: u64,
     mut keep: impl FnMut(&Results) -> Result<()>,
 ) -> Result<(Results, Option<anyhow::Error>)> {
-    stop::listen();
+    interrupt::listen();
     let workload = plan.workload;
     let started = Instant::now();
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -310,7 +310,7 @@ fn measure(
         if !point.metrics.is_empty() {
             results.points.push(point);
         }
-        results.interrupted = stop::asked() || ran.is_err();
+        results.interrupted = interrupt::asked() || ran.is_err();
         results.seconds = started.elapsed().as_secs_f64();
         results.fit();
         results.verdicts = verdicts(workload.goals, &results);

@@ -2,7 +2,7 @@
 
 use super::{
     parameters::{Kind, Parameter, Values},
-    point::Measure,
+    measurement::Measure,
 };
 use anyhow::Result;
 

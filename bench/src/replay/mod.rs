@@ -4,7 +4,7 @@
 //! is answered by `{"error":...,"line":n}` and changes nothing ([`session`]). A cycle is answered
 //! by one line with what it gave, at once, so that a partner on a pipe can decide what to use.
 
-mod line;
+mod operation;
 mod session;
 
 use anyhow::{Context, Result};
@@ -115,7 +115,7 @@ fn answer(session: &mut Session, line: &[u8]) -> Result<Option<session::Answer>,
         return Ok(None);
     }
     let text = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8".to_owned())?;
-    session.apply(line::read(text)?)
+    session.apply(operation::read(text)?)
 }
 
 #[cfg(test)]

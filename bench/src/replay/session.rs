@@ -3,7 +3,7 @@
 //! Every operation is checked against that first and done then, so that what is refused has
 //! changed nothing.
 
-use super::line::{Operation, Part};
+use super::operation::{Operation, Part};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,7 +3,7 @@
 pub(crate) mod omniscient;
 pub(crate) mod parameters;
 
-use crate::harness::{point::Measure, random::Random, result::Unit};
+use crate::harness::{measurement::Measure, random::Random, result::Unit};
 use anyhow::{Context, Result, bail};
 use std::{
     fmt::Write,

@@ -2,9 +2,9 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
-    clock,
-    commands::objects,
+    confirm::{self, Deed},
+    time_format,
+    commands::mesos_json,
     ids,
     lists::{
         self, Listing,
@@ -13,7 +13,7 @@ use crate::{
         pages::{Question, quoted},
     },
     output,
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::Result;
 use clap::Subcommand;
@@ -41,7 +41,7 @@ enum Command {
         #[command(flatten)]
         agent: One,
         /// Time that tasks have to end at most, whatever they asked for
-        #[arg(long, value_name = "TIME", value_parser = clock::duration)]
+        #[arg(long, value_name = "TIME", value_parser = time_format::duration)]
         grace: Option<Duration>,
         /// Mark it gone afterwards: it does not come back
         #[arg(long)]
@@ -50,7 +50,7 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
         /// Wait no longer than this
-        #[arg(long, value_name = "TIME", value_parser = clock::duration, conflicts_with = "no_wait")]
+        #[arg(long, value_name = "TIME", value_parser = time_format::duration, conflicts_with = "no_wait")]
         timeout: Option<Duration>,
     },
     /// Give an agent no more tasks; what runs there goes on
@@ -95,7 +95,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         } => {
             let agent = ids::find(&api, &AGENTS, &agent.agent).await?;
             let deed = if gone { Deed::Final } else { Deed::Usual };
-            asking::ask(context, deed, &question("Drain", &agent))?;
+            confirm::ask(context, deed, &question("Drain", &agent))?;
             let mut order = json!({ "agent_id": { "value": agent["id"] }, "mark_gone": gone });
             if let Some(grace) = grace {
                 let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
@@ -110,19 +110,19 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         }
         Command::Deactivate(it) => {
             let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            asking::ask(context, Deed::Usual, &question("Deactivate", &agent))?;
+            confirm::ask(context, Deed::Usual, &question("Deactivate", &agent))?;
             order(&api, "DEACTIVATE_AGENT", &agent).await?;
             tell(context, &agent, "deactivated")?;
         }
         Command::Reactivate(it) => {
             let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            asking::ask(context, Deed::Usual, &question("Reactivate", &agent))?;
+            confirm::ask(context, Deed::Usual, &question("Reactivate", &agent))?;
             order(&api, "REACTIVATE_AGENT", &agent).await?;
             tell(context, &agent, "active")?;
         }
         Command::Gone(it) => {
             let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            asking::ask(
+            confirm::ask(
                 context,
                 Deed::Final,
                 &question("Mark gone for good:", &agent),
@@ -136,12 +136,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
 
 /// `tepui agents`: as `agent list`, but JSON has the objects of Mesos.
 pub(crate) async fn agents(context: &Context, options: Listed) -> Result<ExitCode> {
-    match objects::are_wanted(context, &options.listing) {
+    match mesos_json::are_wanted(context, &options.listing) {
         false => lists::show(context, &AGENTS, &options.listing, options.all).await?,
         true => {
             let agents = list(context.api()?.master("/slaves", &[]).await?, "slaves")?;
             let id = |it: &Value| text(it, "id").to_owned();
-            objects::print(context, &AGENTS, &options.listing, options.all, agents, id).await?;
+            mesos_json::print(context, &AGENTS, &options.listing, options.all, agents, id).await?;
         }
     }
     Ok(ExitCode::SUCCESS)

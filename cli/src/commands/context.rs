@@ -4,7 +4,7 @@ use crate::{
     context::Global,
     contexts::{self, Saved},
     output::{self, Column},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use clap::Subcommand;

@@ -1,7 +1,7 @@
 //! `tepui events`: what happened, for seven days back.
 
 use crate::{
-    Context, clock,
+    Context, time_format,
     lists::{
         Listing,
         columns::{EVENTS, plain},
@@ -9,7 +9,7 @@ use crate::{
         pages::{Pages, Question},
     },
     output::{self, Look},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::Result;
 use serde_json::Value;
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     let listing = &options.listing;
     let follow = options.follow || listing.watch;
     let mut question = listing.question(&EVENTS, true, context.json);
-    let now = clock::now();
+    let now = time_format::now();
     for (name, time) in [("from", &options.from), ("to", &options.to)] {
         if let Some(time) = time {
             let at = moment(time, now).map_err(|it| Kind::Usage.error(format!("--{name} {it}")))?;
@@ -99,10 +99,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
 
 /// A time, or how long ago.
 fn moment(text: &str, now: f64) -> Result<f64, String> {
-    if let Ok(ago) = clock::duration(text) {
+    if let Ok(ago) = time_format::duration(text) {
         return Ok(now - ago.as_secs_f64());
     }
-    let at = clock::read(text, now)?;
+    let at = time_format::read(text, now)?;
     // The next 22:00 has not happened yet.
     Ok(if at > now { at - 86_400.0 } else { at })
 }

@@ -2,8 +2,8 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
-    commands::{explain, objects},
+    confirm::{self, Deed},
+    commands::{explain, mesos_json},
     ids,
     lists::{
         self, Listing,
@@ -70,7 +70,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             let (id, name) = (text(&framework, "id"), text(&framework, "name"));
             let tasks = running(&framework);
             let question = format!("Tear down {name} ({id})? {tasks} of its tasks end.");
-            asking::ask(context, Deed::Final, &question)?;
+            confirm::ask(context, Deed::Final, &question)?;
             let order = json!({ "framework_id": { "value": id } });
             api.call("TEARDOWN", order).await?;
             let answer = json!({ "id": id, "name": name, "state": "completed" });
@@ -87,7 +87,7 @@ fn running(framework: &Value) -> f64 {
 
 /// `tepui frameworks`: as `framework list`, but JSON has the objects of Mesos.
 pub(crate) async fn frameworks(context: &Context, options: Listed) -> Result<ExitCode> {
-    if !objects::are_wanted(context, &options.listing) {
+    if !mesos_json::are_wanted(context, &options.listing) {
         lists::show(context, &FRAMEWORKS, &options.listing, options.all).await?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -98,7 +98,7 @@ pub(crate) async fn frameworks(context: &Context, options: Listed) -> Result<Exi
         all.extend(completed);
     }
     let id = |it: &Value| text(it, "id").to_owned();
-    objects::print(context, &FRAMEWORKS, &options.listing, options.all, all, id).await?;
+    mesos_json::print(context, &FRAMEWORKS, &options.listing, options.all, all, id).await?;
     Ok(ExitCode::SUCCESS)
 }
 

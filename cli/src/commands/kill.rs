@@ -2,7 +2,7 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     ids,
     lists::columns::{TASKS, is_over},
     output,
@@ -31,7 +31,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             bail!("task {id} has already ended ({})", text(&task, "state"));
         }
         let question = format!("Kill {id} of {}?", text(&task, "framework_name"));
-        asking::ask(context, Deed::Usual, &question)?;
+        confirm::ask(context, Deed::Usual, &question)?;
         let body = json!({ "framework_id": framework, "task_id": id });
         api.post("/tepui/v1/kill", &body).await?;
         if !context.json {

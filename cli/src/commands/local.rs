@@ -8,7 +8,7 @@ use crate::{
     Context,
     commands::{demo, job, service::hello},
     output::tell,
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -136,7 +136,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             code = demo::run(&context, options.demo_image.as_deref()).await?;
             if containerizers.split(',').any(|it| it == "process") {
                 hello::run(&context, services).await?;
-                job::first::run(&context, jobs).await?;
+                job::demo::run(&context, jobs).await?;
             }
         }
         if !options.demo || std::io::stdin().is_terminal() {

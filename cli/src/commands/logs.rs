@@ -4,7 +4,7 @@ use crate::{
     Context, ids,
     lists::columns::TASKS,
     output,
-    problem::Kind,
+    exit_code::Kind,
     sandbox::{self, From, Last, Source, Stream, To},
 };
 use anyhow::Result;

@@ -4,14 +4,14 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
-    clock, ids,
+    confirm::{self, Deed},
+    time_format, ids,
     lists::{
         columns::AGENTS,
         pages::{Question, quoted},
     },
     output::{self, Column},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::Result;
 use clap::Subcommand;
@@ -39,7 +39,7 @@ enum Command {
         #[arg(long, visible_alias = "at", value_name = "TIME")]
         start: Option<String>,
         /// How long it lasts: 2h, 1h30m; open when not given
-        #[arg(long, visible_alias = "for", value_name = "TIME", value_parser = clock::duration)]
+        #[arg(long, visible_alias = "for", value_name = "TIME", value_parser = time_format::duration)]
         duration: Option<Duration>,
     },
     /// Take machines out of their windows
@@ -64,10 +64,10 @@ const COLUMNS: &[Column] = &[
     ("IP", |it| text(it, "ip").to_owned()),
     ("STATE", |it| text(it, "state").to_owned()),
     ("FROM", |it| {
-        it["from"].as_f64().map_or(String::new(), clock::local)
+        it["from"].as_f64().map_or(String::new(), time_format::local)
     }),
     ("TO", |it| {
-        it["to"].as_f64().map_or(String::new(), clock::local)
+        it["to"].as_f64().map_or(String::new(), time_format::local)
     }),
 ];
 
@@ -85,15 +85,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             duration,
         } => {
             let machines = machines.find(&api).await?;
-            let now = clock::now();
-            let at = start.map_or(Ok(now), |it| clock::read(&it, now));
+            let now = time_format::now();
+            let at = start.map_or(Ok(now), |it| time_format::read(&it, now));
             let at = at.map_err(|it| Kind::Usage.error(format!("--start {it}")))?;
             let mut window = json!({ "start": nanoseconds(at) });
             if let Some(length) = duration {
                 window["duration"] = nanoseconds(length.as_secs_f64());
             }
-            let question = format!("Plan {} away from {}?", names(&machines), clock::local(at));
-            asking::ask(context, Deed::Usual, &question)?;
+            let question = format!("Plan {} away from {}?", names(&machines), time_format::local(at));
+            confirm::ask(context, Deed::Usual, &question)?;
             let mut schedule = without(schedule(&api).await?, &machines);
             schedule.push(json!({ "machine_ids": machines, "unavailability": window }));
             update(&api, schedule).await?;
@@ -102,14 +102,14 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         Command::Cancel(machines) => {
             let machines = machines.find(&api).await?;
             let question = format!("Take {} out of maintenance?", names(&machines));
-            asking::ask(context, Deed::Usual, &question)?;
+            confirm::ask(context, Deed::Usual, &question)?;
             update(&api, without(schedule(&api).await?, &machines)).await?;
             tell(context, &machines, "is not planned away any more")?;
         }
         Command::Down(machines) => {
             let machines = machines.find(&api).await?;
             let question = format!("Shut down the agents of {}?", names(&machines));
-            asking::ask(context, Deed::Final, &question)?;
+            confirm::ask(context, Deed::Final, &question)?;
             let order = json!({ "machines": machines });
             api.call("START_MAINTENANCE", order).await?;
             tell(context, &machines, "is down")?;
@@ -117,7 +117,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         Command::Up(machines) => {
             let machines = machines.find(&api).await?;
             let question = format!("Let {} come back?", names(&machines));
-            asking::ask(context, Deed::Usual, &question)?;
+            confirm::ask(context, Deed::Usual, &question)?;
             let order = json!({ "machines": machines });
             api.call("STOP_MAINTENANCE", order).await?;
             tell(context, &machines, "is up")?;

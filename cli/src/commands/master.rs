@@ -5,7 +5,7 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     output::{self, Column},
 };
 use anyhow::{Context as _, Result, bail, ensure};
@@ -133,15 +133,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     match options.command {
         Command::List => list(context).await?,
         Command::Add { address, no_wait } => {
-            asking::ask(context, Deed::Usual, &format!("Add master {address}?"))?;
+            confirm::ask(context, Deed::Usual, &format!("Add master {address}?"))?;
             add(context, &address, no_wait).await?;
         }
         Command::Remove { member, force } => {
-            asking::ask(context, Deed::Final, &format!("Remove master {member}?"))?;
+            confirm::ask(context, Deed::Final, &format!("Remove master {member}?"))?;
             remove(context, &member, force).await?;
         }
         Command::Transfer { to } => {
-            asking::ask(context, Deed::Usual, "Have another master lead?")?;
+            confirm::ask(context, Deed::Usual, "Have another master lead?")?;
             let answer = ask(context, "transfer", &json!({ "to": to })).await?;
             output::tell_answer(
                 context,
@@ -151,7 +151,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         }
         Command::Upgrade { to } => {
             let question = "Raise the cluster's version? Older releases cannot follow any more.";
-            asking::ask(context, Deed::Final, question)?;
+            confirm::ask(context, Deed::Final, question)?;
             let answer = ask(context, "upgrade", &json!({ "version": to })).await?;
             let version = &answer["cluster_version"];
             output::tell_answer(

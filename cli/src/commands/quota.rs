@@ -2,14 +2,14 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     commands, ids,
     lists::{
         self, Listing,
         columns::{QUOTAS, ROLES},
     },
     output,
-    problem::Kind,
+    exit_code::Kind,
     sizes,
 };
 use anyhow::{Result, ensure};
@@ -97,7 +97,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
                 is_said,
                 Kind::Usage.error("expected --limit or --guarantee")
             );
-            asking::ask(
+            confirm::ask(
                 context,
                 Deed::Usual,
                 &format!("Change the quota of role {role}?"),
@@ -111,7 +111,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             output::tell_answer(context, &quota, &format!("the quota of {role} is changed"))?;
         }
         Command::Remove { role } => {
-            asking::ask(
+            confirm::ask(
                 context,
                 Deed::Usual,
                 &format!("Take the quota of role {role} away?"),

@@ -2,7 +2,7 @@
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     ids,
     lists::{
         self, Listing,
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         }
         Command::Weight { role, weight } => {
             let question = format!("Give role {role} the weight {weight}?");
-            asking::ask(context, Deed::Usual, &question)?;
+            confirm::ask(context, Deed::Usual, &question)?;
             let order = json!({ "weight_infos": [{ "role": role, "weight": weight }] });
             context.api()?.call("UPDATE_WEIGHTS", order).await?;
             let answer = json!({ "name": role, "weight": weight });

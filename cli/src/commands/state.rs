@@ -1,10 +1,10 @@
 //! `tepui state`: variables that frameworks keep in the masters' log.
 
 use crate::{
-    Context, accounts,
-    asking::{self, Deed},
+    Context, credentials,
+    confirm::{self, Deed},
     output::{self, Column},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
@@ -98,7 +98,7 @@ const COLUMNS: &[Column] = &[
 /// Runs the command.
 pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
     let done = try_run(context, options).await;
-    done.map_err(accounts::advise)
+    done.map_err(credentials::advise)
 }
 
 async fn try_run(context: &Context, options: Options) -> Result<ExitCode> {
@@ -124,7 +124,7 @@ async fn try_run(context: &Context, options: Options) -> Result<ExitCode> {
                 (None, true) => Expect::Absent,
                 (None, false) => Expect::Any,
             };
-            asking::ask(context, Deed::Usual, &format!("Set {name}?"))?;
+            confirm::ask(context, Deed::Usual, &format!("Set {name}?"))?;
             let written = state.set(&name, value, expect).await?;
             let version = done(&name, written)?;
             let answer = json!({ "name": name, "version": version });
@@ -139,7 +139,7 @@ async fn try_run(context: &Context, options: Options) -> Result<ExitCode> {
         Command::Watch { prefix } => watch(context, &state, prefix).await?,
         Command::Delete { name, if_version } => {
             let question = format!("Delete {name}? What a framework keeps there is gone then.");
-            asking::ask(context, Deed::Final, &question)?;
+            confirm::ask(context, Deed::Final, &question)?;
             let expect = if_version.map_or(Expect::Any, Expect::Version);
             let version = done(&name, state.expunge(&name, expect).await?)?;
             let answer = json!({ "name": name, "deleted_at": version });

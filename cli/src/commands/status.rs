@@ -7,7 +7,7 @@ use crate::{
         pages::get,
     },
     output::{self, Column},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::Result;
 use serde_json::Value;

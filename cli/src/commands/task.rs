@@ -2,7 +2,7 @@
 
 use crate::{
     Context,
-    commands::{kill, logs, objects},
+    commands::{kill, logs, mesos_json},
     ids,
     lists::{
         self, Listing,
@@ -86,7 +86,7 @@ fn list() -> &'static lists::columns::List {
 
 /// `tepui ps`: as `task list`, but JSON has the objects of Mesos.
 pub(crate) async fn ps(context: &Context, options: List) -> Result<ExitCode> {
-    if !objects::are_wanted(context, &options.listing) {
+    if !mesos_json::are_wanted(context, &options.listing) {
         lists::show(context, list(), &options.listing, options.all).await?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -107,7 +107,7 @@ pub(crate) async fn ps(context: &Context, options: List) -> Result<ExitCode> {
         };
         format!("{framework}/{}/{state}", text(it, "id"))
     };
-    objects::print(context, &TASKS, &options.listing, options.all, tasks, name).await?;
+    mesos_json::print(context, &TASKS, &options.listing, options.all, tasks, name).await?;
     Ok(ExitCode::SUCCESS)
 }
 

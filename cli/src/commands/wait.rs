@@ -1,14 +1,14 @@
 //! `tepui wait`: until something is as it should be.
 
 use crate::{
-    Context, clock, ids,
+    Context, time_format, ids,
     lists::{
         columns::{AGENTS, FRAMEWORKS, List, TASKS, is_over},
         live::{Live, Rows},
         pages::{Question, quoted},
     },
     output,
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
@@ -65,7 +65,7 @@ enum What {
 #[derive(Debug, clap::Args)]
 struct Patience {
     /// Give up after so long: 90s, 5m; for ever when not given
-    #[arg(long, value_name = "TIME", value_parser = clock::duration)]
+    #[arg(long, value_name = "TIME", value_parser = time_format::duration)]
     timeout: Option<Duration>,
 }
 

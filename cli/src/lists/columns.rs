@@ -1,7 +1,7 @@
 //! What people see of each list: one definition for tables, `--watch` and `tepui top`.
 
 use super::joined;
-use crate::{clock, output::age};
+use crate::{time_format, output::age};
 use serde_json::Value;
 use tepui_operator_api::{is_terminal, text};
 
@@ -226,7 +226,7 @@ pub(crate) fn plain(row: &Value, field: &str) -> String {
         return age(value.as_f64());
     }
     if let (true, Some(at)) = (TIMES.contains(&name), value.as_f64()) {
-        return clock::local(at);
+        return time_format::local(at);
     }
     match value {
         Value::Object(pairs) if !entry.is_empty() => pairs.get(entry).map_or(String::new(), one),

@@ -140,7 +140,7 @@ fn is_for_good(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Refused { status, .. }) => status.is_client_error(),
         Some(error) => error.is_not_admitted(),
-        None => crate::problem::Kind::of(error).is_some(),
+        None => crate::exit_code::Kind::of(error).is_some(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Asks a master for rows, page by page.
 
-use crate::problem::Kind;
+use crate::exit_code::Kind;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::Value;
 use std::{

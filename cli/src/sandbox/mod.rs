@@ -8,16 +8,16 @@
 //! An agent whose own port cannot be reached from here is asked through the masters. Nothing is
 //! held there: who reads too slowly loses the oldest output, as it does with a task that nobody reads.
 
-mod both;
+mod interleave;
 
-pub(crate) use both::{Last, go_to_one_place};
+pub(crate) use interleave::{Last, go_to_one_place};
 
 use crate::{
     lists::{
         columns::{AGENTS, TASKS, is_over},
         pages::{Question, quoted},
     },
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;

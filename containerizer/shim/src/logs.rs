@@ -16,7 +16,7 @@
 use crate::{
     readers::{self, Patience},
     sys,
-    times::Times,
+    time_index::Times,
 };
 use std::{
     ffi::{CStr, CString},

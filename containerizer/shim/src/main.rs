@@ -28,18 +28,18 @@
 mod child;
 mod exec;
 mod logs;
-mod marks;
-mod order;
+mod index_file;
+mod interleave_index;
 mod packets;
 mod protocol;
 mod readers;
-mod ready;
+mod fork_server;
 mod relay;
 mod supervise;
 mod sys;
 mod terminal;
-mod times;
-mod tree;
+mod time_index;
+mod process_tree;
 
 use std::process::exit;
 
@@ -52,7 +52,7 @@ fn main() {
     let mode = arguments.next().unwrap_or_default();
     let code = match (mode.to_str(), arguments.next(), arguments.next()) {
         // The second argument only takes up room.
-        (Some("ready"), Some(_), None) => ready::run(),
+        (Some("ready"), Some(_), None) => fork_server::run(),
         (Some("relay"), Some(folder), None) => relay::run(folder),
         (Some("exec"), None, None) => exec::run(),
         (Some("probe"), None, None) => exec::probe(),

@@ -14,7 +14,7 @@
 //! has ended: it waits for no reader then.
 
 use crate::{
-    order::Output,
+    interleave_index::Output,
     protocol,
     supervise::{READER_PAUSE, answer, open_output, read_all},
     sys,

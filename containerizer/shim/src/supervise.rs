@@ -3,11 +3,11 @@
 use crate::{
     child::{self, Streams, above_standard},
     logs::Log,
-    order::Output,
+    interleave_index::Output,
     protocol::{self, Spec},
     sys::{self, Reaped},
     terminal,
-    tree::Tree,
+    process_tree::Tree,
 };
 use libc::{c_int, pid_t};
 use std::{

@@ -3,12 +3,12 @@
 //! [`machine`] and [`probe`] decide when to look and what a result means; `look` looks; this file is
 //! the loop between them. It ends with its container.
 
-mod kept;
-mod look;
+mod checkpoint;
+mod runner;
 pub mod machine;
-mod pace;
+mod rate_limit;
 pub mod probe;
-mod target;
+mod network;
 
 use crate::{
     containerizer::{Handle, Inner},
@@ -17,10 +17,10 @@ use crate::{
     spec::ContainerSpec,
 };
 use futures_util::future::join_all;
-use kept::Keeper;
-use look::Looker;
+use checkpoint::Keeper;
+use runner::Looker;
 use machine::{Check, Health};
-use pace::Pace;
+use rate_limit::Pace;
 use probe::Probe;
 use std::{sync::Arc, time::Duration};
 use tepui_model::{probes, wire};

@@ -6,7 +6,7 @@ use crate::runtime::wire_field;
 use serde::{Deserialize, Serialize};
 use tepui_model::{
     probes::{self, ProbeStatus, probe_status},
-    text,
+    truncate,
 };
 
 /// Bytes of what is said of a failure. An error quotes the path that was asked for, and every status of the task has
@@ -129,7 +129,7 @@ impl<'a> Probe<'a> {
             status.last_success = Some(now);
         } else {
             status.last_failure = Some(now);
-            status.message = Some(text::cut(&found.message, MAX_MESSAGE).into_owned());
+            status.message = Some(truncate::cut(&found.message, MAX_MESSAGE).into_owned());
         }
         self.state.told = Some(status.clone());
         Some(self.report(status))

@@ -1,6 +1,6 @@
 //! The stored format of the check state, the runtime file `checks`.
 
-use super::kept::Kept;
+use super::checkpoint::Kept;
 use crate::stored_format_tests::samples_of;
 use tepui_format_test::Coverage;
 

@@ -7,13 +7,13 @@ use crate::{
     docker::{self, Engine, Order, StartError},
     error::Error,
     event::{ContainerEvent, Exit, FailureClass, Limitation, Started, Termination},
-    fetcher, merged, priorities,
+    fetcher, output_interleaved, privileged_rlimits,
     process::{self, End, Failure, Shim},
     runtime::now_ms,
     sandbox,
     spec::{ContainerSpec, Kind},
     users::{self, User},
-    view::View,
+    sandbox_paths::View,
 };
 use std::{
     borrow::Cow,
@@ -156,7 +156,7 @@ impl Inner {
             false => self.host_user(spec).await?,
         };
         if is_own {
-            priorities::permit(spec.container.as_ref(), user.as_ref())?;
+            privileged_rlimits::permit(spec.container.as_ref(), user.as_ref())?;
         }
         // People look while something is fetched, and find the output empty. The shim makes its
         // files otherwise.
@@ -312,7 +312,7 @@ impl Inner {
                         .group
                         .as_ref()
                         .and_then(|it| it.oom_events().ok())
-                        .and_then(|it| crate::wake::on_readable(it).ok());
+                        .and_then(|it| crate::async_fd::on_readable(it).ok());
                     // Until now nobody listened, perhaps not even an agent was there.
                     if shim.group.as_ref().is_some_and(|it| it.oom_kills() > 0) {
                         let limit = process::memory_limitation(shim.group.as_ref());
@@ -475,7 +475,7 @@ pub(super) async fn last_output(spec: &ContainerSpec) -> Vec<u8> {
         return Vec::new();
     }
     let sandbox = spec.sandbox.clone();
-    let read = tokio::task::spawn_blocking(move || merged::last(&sandbox, length));
+    let read = tokio::task::spawn_blocking(move || output_interleaved::last(&sandbox, length));
     match read.await {
         Ok(Ok(output)) => output,
         // How it ended is told all the same.

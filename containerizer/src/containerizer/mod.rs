@@ -12,12 +12,12 @@ mod usage;
 pub(crate) use handle::Handle;
 
 use crate::{
-    attic::Attic,
+    trash::Attic,
     config::Config,
     docker::Engine,
     error::Error,
     event::{ContainerEvent, Exit},
-    places::Places,
+    runtime_dirs::Places,
     process::{self, Launcher},
     readers::Readers,
     runtime::validate_id,

@@ -223,7 +223,7 @@ impl Inner {
     async fn remove_strays(&self) {
         // One that has a folder is known, or is left to an agent that runs processes.
         let has_files = |id: &str| self.places.find(id).path().exists();
-        let strays = process::strays::of(&self.places);
+        let strays = process::orphans::of(&self.places);
         let strays = strays.iter().filter(|it| !has_files(&it.id));
         let ends = strays.map(|stray| async move {
             tracing::info!(container = stray.id, "ending a task whose files are gone");

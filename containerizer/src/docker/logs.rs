@@ -9,7 +9,7 @@
 //! entry, so it does not matter whether the agent died before or after writing the cursor.
 //! A rotation changes which file that is; the cursor therefore names it by its inode.
 
-use super::{creation::Streams, engine::Client, events::Hub, relay::Relay};
+use super::{create_request::Streams, engine::Client, events::Hub, relay::Relay};
 use crate::{config::LogBounds, output, runtime};
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
 use futures_util::{FutureExt, StreamExt};

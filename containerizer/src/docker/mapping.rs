@@ -5,8 +5,8 @@
 //! parameter `user` does.
 
 use super::{
-    creation::Creation,
-    info,
+    create_request::Creation,
+    container_info,
     parameters::{self, Files},
     volumes,
 };
@@ -15,7 +15,7 @@ use crate::{
     config::DockerConfig,
     environment::{self, Environment},
     spec::{ContainerSpec, Limit},
-    view::{Place, View},
+    sandbox_paths::{Place, View},
 };
 use bollard::models::{ContainerCreateBody, HostConfig};
 use std::collections::HashMap;
@@ -85,7 +85,7 @@ pub fn create(
     }
     volumes::mount(&mut creation, spec, &view, config)?;
     network(&mut creation, spec, container, docker)?;
-    info::apply(&mut creation, container)?;
+    container_info::apply(&mut creation, container)?;
     let files = Files::new(&view, read);
     for parameter in &docker.parameters {
         parameters::apply(&mut creation, &parameter.key, &parameter.value, &files)?;
@@ -205,7 +205,7 @@ fn network(
         },
     };
     if let Some(one) = container.network_infos.first() {
-        info::endpoint(creation, network, one)?;
+        container_info::endpoint(creation, network, one)?;
     }
     if let Some(hostname) = &container.hostname {
         if network == Network::Host {

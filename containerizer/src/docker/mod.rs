@@ -1,15 +1,15 @@
 //! Tasks as Docker containers, through the engine's API.
 
-pub mod creation;
+pub mod create_request;
 mod credentials;
 mod engine;
 mod events;
 mod gpus;
-mod info;
+mod container_info;
 mod logs;
 pub mod mapping;
 pub mod parameters;
-mod pins;
+mod volume_pins;
 mod pull;
 mod relay;
 mod unified;
@@ -21,27 +21,27 @@ pub(crate) use unified::{is_unified, translate};
 use crate::{
     cgroups,
     config::{DockerConfig, LogBounds},
-    disks::patiently,
+    blocking_io::patiently,
     event::{Exit, FailureClass, Limitation, Started, Termination},
     fetcher,
     process::Failure,
     runtime::{Folder, now_ms},
     spec::{Amounts, ContainerSpec},
     users::User,
-    view::Place,
+    sandbox_paths::Place,
 };
 use bollard::{
     models::{ContainerInspectResponse, ContainerUpdateBody, ExecConfig},
     query_parameters::{KillContainerOptions, ListContainersOptions, RemoveContainerOptions},
 };
-use creation::{Creation, ENGINE_LOG_DRIVER, Streams};
+use create_request::{Creation, ENGINE_LOG_DRIVER, Streams};
 use engine::Client;
 use events::Hub;
 use futures_util::StreamExt;
 use gpus::Gpus;
 use mapping::{CONTAINER_LABEL, Machine, OWNER_LABEL};
 use parameters::Pull;
-use pins::Pins;
+use volume_pins::Pins;
 use relay::Relay;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{

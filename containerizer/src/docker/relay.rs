@@ -3,7 +3,7 @@
 //! It is started between the container's creation and its start, and lives on when the agent
 //! dies.
 
-use super::creation::Streams;
+use super::create_request::Streams;
 use crate::{
     config::LogBounds,
     process::{self, SpecWriter},

@@ -4,7 +4,7 @@
 //! image's, it begins in the sandbox unless the image says where, and the first argument of a program
 //! is its name.
 
-use super::{StartError, creation::Creation, engine::Client};
+use super::{StartError, create_request::Creation, engine::Client};
 use crate::{
     process::Failure,
     spec::{ContainerSpec, Kind},

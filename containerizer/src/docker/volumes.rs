@@ -4,12 +4,12 @@
 //! They are given to the engine as structures. The `source:target:mode` text of `docker run -v`
 //! cannot say a path with a colon, and task ids, volume ids and work directories may have one.
 
-use super::creation::Creation;
+use super::create_request::Creation;
 use crate::{
     config::DockerConfig,
-    disks::MAX_MOUNTS,
+    blocking_io::MAX_MOUNTS,
     spec::ContainerSpec,
-    view::{self, Place, View},
+    sandbox_paths::{self, Place, View},
 };
 use bollard::models::{
     Mount, MountBindOptions, MountBindOptionsPropagationEnum as Propagation, MountType,
@@ -243,7 +243,7 @@ fn target(path: &str, config: &DockerConfig) -> Result<String, String> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
     }
-    let below = view::normal(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
+    let below = sandbox_paths::normal(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
     let below = below.ok_or_else(|| {
         format!("volume at {path:?}: container_path must name a place inside the sandbox")
     })?;

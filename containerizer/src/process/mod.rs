@@ -7,15 +7,15 @@
 mod command;
 pub(crate) mod protocol;
 mod shim;
-mod starter;
-pub(crate) mod strays;
+mod fork_client;
+pub(crate) mod orphans;
 mod volumes;
 
 use crate::{
     cgroups::{self, Group, Limits, Tree, Usage, devices::Fence},
     config::{LogBounds, ProcessConfig},
     event::{Exit, FailureClass, Limitation, Started, Termination},
-    places::Places,
+    runtime_dirs::Places,
     runtime::{Folder, now_ms},
     sandbox,
     spec::{Amounts, ContainerSpec, Limit},
@@ -23,7 +23,7 @@ use crate::{
 };
 pub(crate) use protocol::SpecWriter;
 pub(crate) use shim::{End, Found, Shim, gone};
-use starter::Starter;
+use fork_client::Starter;
 use std::{path::PathBuf, process::Stdio, time::Duration};
 use tepui_model::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

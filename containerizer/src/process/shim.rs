@@ -3,7 +3,7 @@
 use super::{
     Failure,
     protocol::{ExitFile, Recorded, State},
-    starter::{Order, Starter},
+    fork_client::{Order, Starter},
 };
 use crate::{
     cgroups::Group,
@@ -99,7 +99,7 @@ impl Shim {
             spec?,
         );
         let answer = tokio::time::timeout(START_TIMEOUT, forked.run(&spec)).await;
-        let pidfd = crate::wake::on_readable(forked.pidfd);
+        let pidfd = crate::async_fd::on_readable(forked.pidfd);
         let pidfd = pidfd.map_err(|error| failed(format!("pidfd: {error}")))?;
         let answer = match answer {
             Ok(Ok(answer)) => answer,
@@ -197,7 +197,7 @@ pub(crate) async fn gone(recorded: &str) {
 pub(super) fn open_pidfd(pid: i32) -> io::Result<AsyncFd<OwnedFd>> {
     let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
     let fd = rustix::process::pidfd_open(pid, PidfdFlags::NONBLOCK)?;
-    crate::wake::on_readable(fd)
+    crate::async_fd::on_readable(fd)
 }
 
 /// A shim that was killed leaves its exit unwritten. Its task dies with it by the parent-death

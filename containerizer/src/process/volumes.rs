@@ -3,9 +3,9 @@
 
 use super::{Failure, protocol::SpecWriter};
 use crate::{
-    disks::{MAX_MOUNTS, patiently},
+    blocking_io::{MAX_MOUNTS, patiently},
     spec::ContainerSpec,
-    view::{self, Place, View},
+    sandbox_paths::{self, Place, View},
 };
 use std::{
     fs,
@@ -215,7 +215,7 @@ fn one(
 
 /// A path below the sandbox, if it is one.
 fn inside(sandbox: &Path, path: &str) -> Result<Place, Failure> {
-    match view::normal(Path::new(path)).filter(|_| !path.is_empty()) {
+    match sandbox_paths::normal(Path::new(path)).filter(|_| !path.is_empty()) {
         Some(below) => Ok(Place {
             below,
             ..Place::of(sandbox.to_owned())

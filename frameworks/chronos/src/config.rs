@@ -1,9 +1,9 @@
 //! What the flags mean, checked once at the start.
 
 use crate::{
-    doors,
+    api,
     flags::{Flags, TABLE},
-    notices::Notices,
+    notifications::Notices,
 };
 use anyhow::Result;
 use axum::Router;
@@ -12,7 +12,7 @@ use tepui_chronos_machine::{Jobs, Settings, job::Defaults};
 use tepui_driver::process::{Asked, Port, Program, Surroundings};
 use tepui_server::{
     flags::{Parsed, Start, Table},
-    problems::Problems,
+    startup_errors::Problems,
 };
 
 /// Everything that `tepui-chronos` needs to start.
@@ -103,7 +103,7 @@ impl Program for Config {
     }
 
     fn open(self, port: Port<Jobs>) -> Result<Router> {
-        Ok(doors::router(self, port))
+        Ok(api::router(self, port))
     }
 }
 

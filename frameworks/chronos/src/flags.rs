@@ -1,7 +1,7 @@
 //! The flags of `tepui-chronos`: Chronos' names, defaults and forms, as far as they mean something here.
 
 use std::{net::IpAddr, path::PathBuf};
-use tepui_driver::process::values::{Account, Masters, Millis, Password, Seconds};
+use tepui_driver::process::flag_values::{Account, Masters, Millis, Password, Seconds};
 use tepui_server::{
     flags,
     flags::{

@@ -10,11 +10,11 @@
 //! - Without accounts this machine alone is served.
 
 mod config;
-mod doors;
+mod api;
 mod flags;
 mod import;
 mod metrics;
-mod notices;
+mod notifications;
 
 use config::Config;
 use std::process::ExitCode;

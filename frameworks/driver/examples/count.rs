@@ -13,7 +13,7 @@ use http::{HeaderName, Method, StatusCode};
 use std::{net::Ipv4Addr, sync::Arc};
 use tepui_driver::{
     Options,
-    doors::{self, Doors},
+    api::{self, Doors},
     machine::{BadRow, Input, Instant, Moment, Output, Room, Row, Scheduler, Write, wire},
 };
 use tepui_server::{
@@ -125,7 +125,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     })?;
     let doors = Arc::new(Doors::new(
         handle.clone(),
-        doors::Settings {
+        api::Settings {
             via: HeaderName::from_static("count-via"),
             node,
             authority: Live::fixed(Authority::open()),

@@ -2,9 +2,9 @@
 
 use crate::{
     Service,
-    leader::Leader,
-    notes::{Board, Follower, Id},
-    tally::{Counts, Tally},
+    leader_record::Leader,
+    event_buffer::{Board, Follower, Id},
+    counters::{Counts, Tally},
 };
 use http::StatusCode;
 use std::{fmt, sync::Arc, time::Duration};

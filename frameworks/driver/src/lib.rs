@@ -20,24 +20,24 @@
 //! - Losing the leadership ends no process: the machine is thrown away, and the process stands again.
 
 mod clock;
-pub mod doors;
-mod folder;
-mod follower;
+pub mod api;
+mod keys;
+mod leader_watcher;
 mod handle;
 pub mod import;
-mod leader;
-mod leadership;
+mod leader_record;
+mod leader_election;
 pub mod metrics;
-mod notes;
+mod event_buffer;
 pub mod process;
-mod reign;
-mod tally;
-mod way;
+mod leader_loop;
+mod counters;
+mod session;
 
 pub use handle::{Handle, Place, Unanswered};
-pub use leader::Leader;
-pub use notes::{Follower as Notes, Id as NoteId};
-pub use tally::Counts;
+pub use leader_record::Leader;
+pub use event_buffer::{Follower as Notes, Id as NoteId};
+pub use counters::Counts;
 pub use tepui_driver_machine as machine;
 pub use tepui_scheduler_api::Credentials;
 
@@ -114,7 +114,7 @@ pub fn start<S: Service>(options: Options<S::Settings>) -> Result<Handle<S>, Err
         patience: Duration::from_secs(30),
     });
     let shared = Arc::new(Shared::new(&options.url));
-    leadership::start(options, state.map_err(Error::Masters)?, shared.clone())
+    leader_election::start(options, state.map_err(Error::Masters)?, shared.clone())
         .map_err(Error::Thread)?;
     Ok(Handle::new(shared))
 }

@@ -1,7 +1,7 @@
 //! What the flags mean, checked once at the start.
 
 use crate::{
-    doors,
+    api,
     flag_values::{Accepted, Compatibility, EnforceRole, Gpus, Old},
     flags::{Flags, TABLE},
 };
@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tepui_driver::process::{
     Asked, Port, Program, Surroundings,
-    values::{Millis, Seconds},
+    flag_values::{Millis, Seconds},
 };
 use tepui_marathon_machine::{Services, Settings, api::Server};
 use tepui_server::{
     flags::{Parsed, Start, Table},
-    problems::Problems,
+    startup_errors::Problems,
     version,
 };
 
@@ -129,7 +129,7 @@ impl Program for Config {
     }
 
     fn open(self, port: Port<Services>) -> Result<Router> {
-        Ok(doors::router(&self, port))
+        Ok(api::router(&self, port))
     }
 }
 

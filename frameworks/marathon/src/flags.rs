@@ -3,7 +3,7 @@
 
 use crate::flag_values::{Accepted, Compatibility, EnforceRole, Gpus, Olds};
 use std::{net::IpAddr, path::PathBuf};
-use tepui_driver::process::values::{Account, Masters, Millis, Password, Seconds};
+use tepui_driver::process::flag_values::{Account, Masters, Millis, Password, Seconds};
 use tepui_server::{
     flags,
     flags::{Absent, Installation, Original, Table, value::Size},

@@ -12,7 +12,7 @@
 #![recursion_limit = "256"]
 
 mod config;
-mod doors;
+mod api;
 mod flag_values;
 mod flags;
 mod import;

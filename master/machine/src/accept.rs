@@ -15,8 +15,8 @@ use tepui_model::wire::task_status::Reason;
 use crate::counters::Counter;
 use crate::input::Slice;
 use crate::machine::Machine;
-use crate::offers::Outstanding;
-use crate::tally::OfferFate;
+use crate::offer_table::Outstanding;
+use crate::framework_metrics::OfferFate;
 
 /// One ACCEPT on its way: whose, of what, and what is still there.
 #[derive(Debug)]

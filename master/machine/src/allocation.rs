@@ -18,9 +18,9 @@ use tepui_state::Task;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
-use crate::offers::{self, Outstanding};
+use crate::offer_table::{self, Outstanding};
 use crate::output::ViewChange;
-use crate::tally::OfferFate;
+use crate::framework_metrics::OfferFate;
 
 /// Between an event that frees resources and the run that offers them: long enough to
 /// gather a burst, short against a scheduler's round trip.
@@ -499,7 +499,7 @@ impl Machine {
             made_at: self.now,
             whole: None,
         };
-        let expires = offers::expiry(self.now, self.config.offer_timeout);
+        let expires = offer_table::expiry(self.now, self.config.offer_timeout);
         self.offers.insert(number, outstanding, expires);
         self.counters.add(Counter::OffersMade);
         self.out.view.push(ViewChange::OfferAdded(offer.clone()));

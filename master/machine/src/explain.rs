@@ -12,7 +12,7 @@ use tepui_model::time::Instant;
 
 use crate::input::RequestId;
 use crate::machine::Machine;
-use crate::operator::Refused;
+use crate::operator_calls::Refused;
 use crate::output::{Destination, Message, Needs, Outgoing, Status};
 
 /// Agents times clients looked at: some ten milliseconds.

@@ -14,14 +14,14 @@ use tepui_model::log::operation::Kind;
 use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::resources::Resources;
 use tepui_model::task::TaskInfo;
-use tepui_model::text;
+use tepui_model::truncate;
 use tepui_model::validation::{self, TaskContext};
 use tepui_model::wire::TaskState;
 use tepui_model::wire::offer::operation::Type;
 use tepui_model::wire::task_status::Reason;
 
 use crate::accept::Accepting;
-use crate::agents::Capabilities;
+use crate::agent_table::Capabilities;
 use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::statuses::is_terminal;
@@ -479,7 +479,7 @@ fn check_pool(accepting: &Accepting, wanted: &Resources) -> Result<(), String> {
     if shared_there && accepting.pool.contains(&wanted.non_shared()) {
         return Ok(());
     }
-    let told = |it: &Resources| text::begin(it, text::MAX_LIST);
+    let told = |it: &Resources| truncate::begin(it, truncate::MAX_LIST);
     Err(format!(
         "Task uses more resources {} than available {}",
         told(wanted),

@@ -18,24 +18,24 @@ use tepui_model::time::{ClusterTime, Instant, WallTime};
 use tepui_model::{link, log, wire};
 use tepui_state::{ClusterState, Task, is_leaving};
 
-use crate::agents::{Address, Agents, Capabilities, Link};
+use crate::agent_table::{Address, Agents, Capabilities, Link};
 use crate::allocation::{Allocation, Lately};
-use crate::clock;
+use crate::cluster_time;
 use crate::config::Config;
 use crate::counters::Counters;
-use crate::early::Early;
-use crate::frameworks::Frameworks;
-use crate::gc;
-use crate::hoarding::Hoarding;
-use crate::ids::Ids;
+use crate::update_buffer::Early;
+use crate::framework_table::Frameworks;
+use crate::agent_gc;
+use crate::idle_offers::Hoarding;
+use crate::id_generator::Ids;
 use crate::input::{ConnectionId, Input, RequestId};
-use crate::inverse_offers::InverseOffers;
-use crate::leases::Leases;
-use crate::offers::Offers;
+use crate::inverse_offer_table::InverseOffers;
+use crate::lease_timers::Leases;
+use crate::offer_table::Offers;
 use crate::output::{Author, Destination, Message, Needs, Outgoing, Output, Status, ViewChange};
 use crate::preemption::Preemption;
 use crate::statuses::is_terminal;
-use crate::survivors::Legacy;
+use crate::recovery_state::Legacy;
 use crate::watches::Watches;
 
 /// The master's machine of one term; see the crate's documentation.
@@ -124,8 +124,8 @@ impl Machine {
         let allocator = Allocator::new(config.allocator.clone(), seed);
         let cluster_time_at_birth = state.cluster_time();
         let mut machine = Machine {
-            gc_at: now + gc::INTERVAL,
-            stamp_at: now + clock::INTERVAL,
+            gc_at: now + agent_gc::INTERVAL,
+            stamp_at: now + cluster_time::INTERVAL,
             allocation: Allocation::new(now, config.allocator.allocation_interval),
             hoarding: Hoarding::new(now),
             preemption: Preemption::new(now),

@@ -20,7 +20,7 @@ use tepui_model::wire::{self, OperationState, offer::operation::Type};
 
 use crate::accept::Accepting;
 use crate::machine::Machine;
-use crate::operator::Refused;
+use crate::operator_calls::Refused;
 use crate::output::Status;
 
 /// Offers that an operator's write took away are not made again for this long.

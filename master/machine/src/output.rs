@@ -9,7 +9,7 @@ use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
 use tepui_model::{link, log, operator, wire};
 
-use crate::tally::Tally;
+use crate::framework_metrics::Tally;
 
 pub use crate::input::{ConnectionId, RequestId, Transport};
 

@@ -308,7 +308,7 @@ impl Machine {
     }
 
     fn answer_operation(&mut self, framework_id: &FrameworkId, row: &log::OfferOperation) {
-        let mut status = crate::operations::status_of(row);
+        let mut status = crate::operation_status::status_of(row);
         status.uuid = None;
         self.event_needing(
             framework_id,

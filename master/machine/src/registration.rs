@@ -9,9 +9,9 @@ use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::resources::Resources;
 use tepui_model::wire;
 
-use crate::agents::{Address, Capabilities};
+use crate::agent_table::{Address, Capabilities};
 use crate::counters::Counter;
-use crate::frames::unordered;
+use crate::agent_messages::unordered;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::output::{Destination, Status};

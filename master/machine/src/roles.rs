@@ -12,7 +12,7 @@ use tepui_model::wire;
 use tepui_state::ClusterState;
 
 use crate::machine::{Machine, holds_resources};
-use crate::operator::Refused;
+use crate::operator_calls::Refused;
 use crate::output::Status;
 
 /// A weight of 1e9 keeps the comparison of shares within its integers.

@@ -22,12 +22,12 @@ use tepui_model::wire;
 use tepui_model::wire::scheduler::call::Type;
 
 use crate::counters::Counter;
-use crate::frameworks::Session;
+use crate::framework_table::Session;
 use crate::input::{ConnectionId, SubscribeInput};
-use crate::lag::Lag;
+use crate::ack_latency::Lag;
 use crate::machine::Machine;
 use crate::output::{Destination, Message, Needs, Outgoing, Status, ViewChange};
-use crate::permissions::acts_of_framework;
+use crate::authorization::acts_of_framework;
 
 /// Bytes of a framework's offer constraints.
 const MAX_CONSTRAINTS: usize = 1 << 20;

@@ -14,7 +14,7 @@ use crate::counters::Counter;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::output::{Destination, Status, ViewChange};
-use crate::tasks::Fate;
+use crate::lifecycle::Fate;
 
 /// Why an agent leaves the admitted ones for good.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

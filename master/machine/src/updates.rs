@@ -8,7 +8,7 @@ use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log::operation::Kind;
 use tepui_model::wire::{self, TaskState};
-use tepui_model::{link, log, text};
+use tepui_model::{link, log, truncate};
 use tepui_state::Task;
 
 use crate::counters::Counter;
@@ -59,9 +59,9 @@ impl Told {
 /// Agents of ours cut these texts themselves; here that is seen to, since the log and others keep them.
 fn shorten(status: &mut wire::TaskStatus) {
     if let Some(message) = &mut status.message
-        && message.len() > text::MAX_MESSAGE
+        && message.len() > truncate::MAX_MESSAGE
     {
-        *message = text::cut(message, text::MAX_MESSAGE).into_owned();
+        *message = truncate::cut(message, truncate::MAX_MESSAGE).into_owned();
     }
     let is_long = |it: usize| it > MAX_DETAILS;
     let container = status.container_status.as_ref();

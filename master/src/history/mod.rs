@@ -10,16 +10,16 @@
 
 mod event;
 mod format;
-mod repeats;
+mod coalesce;
 mod segments;
-mod tell;
-mod witness;
+mod describe;
+mod collector;
 
 pub(crate) use event::{Event, Level, Place};
 pub(crate) use segments::Limits;
-pub(crate) use witness::Witness;
+pub(crate) use collector::Witness;
 
-use repeats::Repeats;
+use coalesce::Repeats;
 use segments::{Segment, Segments, read_back};
 use std::{
     collections::VecDeque,
@@ -31,9 +31,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use tepui_beneath::private_folder;
-use tepui_server::{repeats::Repeats as Complaints, system};
+use tepui_server::{log_throttle::Repeats as Complaints, system};
 use tokio::sync::watch;
-use witness::Batch;
+use collector::Batch;
 
 /// Newest events that are kept in memory, some 5 MB: most pages end within them.
 const RECENT: usize = 10_000;
@@ -243,7 +243,7 @@ impl Writer {
         for happening in happenings {
             // Otherwise it was applied before a restart, and again behind it.
             if happening.place > self.known {
-                self.repeats.take(tell::tell(happening), events);
+                self.repeats.take(describe::tell(happening), events);
             }
         }
     }

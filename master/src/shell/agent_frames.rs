@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 use tepui_server::{
-    frames::Reader,
-    pieces::Pieces,
+    grpc_framing::Reader,
+    chunking::Pieces,
     proto::{
         codec,
         tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},

@@ -11,18 +11,18 @@
 //! were all of them woken by a change of leader, there would be nothing else for a while.
 
 use crate::{
-    doors::{
-        app::App,
+    api::{
+        context::App,
         grpc::{MAX_MESSAGE, admit},
     },
     shell::{
         agent_frames::Joins,
-        destinations::{Destinations, Messages},
-        intake::{Class, Producer},
+        dispatcher::{Destinations, Messages},
+        input_queue::{Class, Producer},
         leadership::Leadership,
         machine_thread::ReplicaEvent,
         relay::{Answer, Relay},
-        usages::Usages,
+        agent_reports::Usages,
     },
 };
 use axum::body::Body;
@@ -43,12 +43,12 @@ use tepui_master_machine::{
 };
 use tepui_server::{
     auth::Realm,
-    frames, links,
+    grpc_framing, links,
     proto::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
-    repeats::Repeats,
+    log_throttle::Repeats,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
@@ -279,7 +279,7 @@ impl AgentLinks {
         let release = release.map(Arc::from);
         let ends = Arc::<Ends>::default();
         let alive = Alive(ends.clone());
-        let frames = frames::Reader::new(Body::new(request.into_inner()), MAX_MESSAGE);
+        let frames = grpc_framing::Reader::new(Body::new(request.into_inner()), MAX_MESSAGE);
         let turns = self.turns.clone();
         let reader = tokio::spawn(async move { read(frames, principal, &turns, &alive).await });
         let outgoing = Outgoing {
@@ -300,7 +300,7 @@ impl AgentLinks {
         let batches = futures_util::stream::unfold(Box::new(outgoing), |mut outgoing| async move {
             Some((outgoing.batch().await?, outgoing))
         });
-        Ok(frames::answer(batches))
+        Ok(grpc_framing::answer(batches))
     }
 
     async fn answer(
@@ -356,7 +356,7 @@ impl Drop for Alive {
 /// Hands the agent's frames to the machine, while there is one. Ends with the agent's half of
 /// the stream, or with one that cannot be read: the agent is told, or it would send it again.
 async fn read(
-    mut frames: frames::Reader,
+    mut frames: grpc_framing::Reader,
     principal: Option<Principal>,
     turns: &Turns,
     Alive(ends): &Alive,
@@ -431,7 +431,7 @@ impl Outgoing {
                 false => self.idle().await,
             };
             match message {
-                Some(Some(message)) => frames::put(&*message, &mut batch),
+                Some(Some(message)) => grpc_framing::put(&*message, &mut batch),
                 Some(None) => {}
                 None => self.is_over = true,
             }

@@ -6,9 +6,9 @@
 //! thread waits.
 
 use crate::shell::{
-    audit::Audit,
-    destinations::Destinations,
-    intake::{Control, Intake, Taken},
+    invariant_checker::Audit,
+    dispatcher::Destinations,
+    input_queue::{Control, Intake, Taken},
     replica::ReplicaHandle,
     view_thread::{ViewHandle, ViewMessage},
 };
@@ -35,7 +35,7 @@ use tepui_master_machine::{
     },
     outbox::Round,
     output::{Denied, Destination, Outgoing},
-    reign::{Birth, Flush, Limits, Proposal, Reign, Show},
+    group_commit::{Birth, Flush, Limits, Proposal, Reign, Show},
 };
 use tepui_server::{
     access::Client, audit, auth::acls::Rules, metrics::Timer, reload::Live, system,

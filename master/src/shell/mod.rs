@@ -2,10 +2,10 @@
 
 mod agent_frames;
 pub(crate) mod agent_links;
-mod audit;
-pub(crate) mod destinations;
+mod invariant_checker;
+pub(crate) mod dispatcher;
 pub(crate) mod divergence;
-pub(crate) mod intake;
+pub(crate) mod input_queue;
 pub(crate) mod leadership;
 pub(crate) mod machine_thread;
 pub(crate) mod mailbox;
@@ -14,7 +14,7 @@ pub(crate) mod peers;
 pub(crate) mod relay;
 pub(crate) mod replica;
 pub(crate) mod sessions;
-pub(crate) mod usages;
+pub(crate) mod agent_reports;
 mod view_queue;
 pub(crate) mod view_thread;
 pub(crate) mod zookeeper;

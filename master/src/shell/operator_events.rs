@@ -2,10 +2,10 @@
 //! once for all of them, and encoded once for each content type.
 
 use crate::{
-    endpoints::{agents, frameworks, tasks, v1},
+    render::{agents, frameworks, tasks, v1},
     view::{
         View,
-        sight::{Sight, user_of_framework, user_of_task},
+        authorization::{Sight, user_of_framework, user_of_task},
     },
 };
 use bytes::Bytes;

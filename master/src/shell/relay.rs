@@ -1,7 +1,7 @@
 //! Readers of what agents have: their requests go out over the agent's link, the answers come back over
 //! connections of their own, as fast as they are read.
 
-use crate::shell::destinations::Destinations;
+use crate::shell::dispatcher::Destinations;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -18,7 +18,7 @@ use tepui_master_machine::{
     output::{Destination, Message, Needs, Outgoing},
 };
 use tepui_server::{
-    failure::Failure,
+    api_error::Failure,
     proto::tepui::agent::v1::{
         AnswerHead, AnswerPart, Fetch, MasterMessage, answer_part::Kind, master_message,
     },

@@ -8,9 +8,9 @@ use crate::{
     history::{History, Witness},
     shell::{
         divergence,
-        intake::{Control, Intake},
+        input_queue::{Control, Intake},
         machine_thread::ReplicaEvent,
-        peers::{Membership, Peers, fetch, note, queue::Item, service},
+        peers::{Membership, Peers, snapshot_transfer, note, queue::Item, service},
     },
 };
 use anyhow::{Result, ensure};
@@ -20,7 +20,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::JoinHandle,
 };
-use tepui_master_machine::{committed::CommittedState, model::log::operation::Kind, outbox::Round};
+use tepui_master_machine::{committed_state::CommittedState, model::log::operation::Kind, outbox::Round};
 use tepui_replication::{
     BoxError, Committed, Handle, Identity, Listener, Members, NodeId, Options, Origin, Outgoing,
     Prepared, Replica, RowChanges, Store,
@@ -355,7 +355,7 @@ pub(crate) fn start(
     options.on_fatal = Arc::new(divergence::on_fatal(peers.clone(), options.on_fatal));
     check_room(&settings.work_dir)?;
     let store = Store::open(&options)?;
-    let state = fetch::load(store.rows()).map_err(|it| it.of_store(&peers.store))?;
+    let state = snapshot_transfer::load(store.rows()).map_err(|it| it.of_store(&peers.store))?;
     let identity = store.identity().clone();
     tracing::info!(
         cluster_id = identity.cluster_id,

@@ -4,7 +4,7 @@
 //! is itself what is closed when one of its calls makes the machine panic. Calls that name
 //! no open subscription share one queue: the machine will refuse them.
 
-use crate::shell::{intake::Producer, machine_thread::ReplicaEvent};
+use crate::shell::{input_queue::Producer, machine_thread::ReplicaEvent};
 use std::{
     collections::HashMap,
     sync::{
@@ -140,7 +140,7 @@ fn session(producer: Arc<Producer<ReplicaEvent>>, principal: Option<Principal>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::intake::{Class, Intake};
+    use crate::shell::input_queue::{Class, Intake};
     use tepui_master_machine::{
         input::{ConnectionId, Slice, StreamRef},
         model::{call::Call, id::Uuid},

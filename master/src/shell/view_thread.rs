@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{sync::Arc, thread::JoinHandle};
-use tepui_master_machine::{output::ViewChange, reign::Show};
+use tepui_master_machine::{output::ViewChange, group_commit::Show};
 use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 

@@ -1,6 +1,6 @@
 //! `--zk`: masters are published where old clients look for them, and a path is one cluster's.
 
-use crate::{config::ZooKeeper, doors::app::App};
+use crate::{config::ZooKeeper, api::context::App};
 use anyhow::{Result, anyhow};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tepui_server::{

@@ -5,7 +5,7 @@
 //! slow reader delays nobody. [`totals`] sums resources, which neither rows nor machine
 //! keep for readers; [`sight`] leaves out what a reader may not see.
 
-pub(crate) mod sight;
+pub(crate) mod authorization;
 pub(crate) mod totals;
 
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
@@ -19,7 +19,7 @@ use tepui_master_machine::{
         wire,
     },
     output::ViewChange,
-    tally::Tally,
+    framework_metrics::Tally,
 };
 use tepui_state::{Agent, ClusterState};
 

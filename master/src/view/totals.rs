@@ -135,7 +135,7 @@ pub(crate) fn by_role(view: &View) -> BTreeMap<Role, RoleUse> {
         roles.entry(Role::from(role)).or_default();
     }
     for (id, row) in state.frameworks() {
-        for role in super::super::endpoints::frameworks::roles(row) {
+        for role in super::super::render::frameworks::roles(row) {
             let frameworks = &mut roles.entry(role).or_default().frameworks;
             if !frameworks.contains(id) {
                 frameworks.push(id.clone());

@@ -1,7 +1,7 @@
 //! What an operation turns into what.
 
 use super::{Error, Resources};
-use crate::text;
+use crate::truncate;
 
 /// An operation's effect on a pool: `consumed` leaves it, `converted` enters it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,8 +24,8 @@ impl Resources {
         }
         let missing = conversion.consumed.difference(self);
         Err(Error::NotContained {
-            missing: text::begin(missing, text::MAX_LIST),
-            available: text::begin(self, text::MAX_LIST),
+            missing: truncate::begin(missing, truncate::MAX_LIST),
+            available: truncate::begin(self, truncate::MAX_LIST),
         })
     }
 

@@ -15,15 +15,15 @@
 mod conversion;
 mod disk;
 mod error;
-mod finder;
+mod index;
 mod quantities;
 mod ranges;
 mod reservation;
 mod resource;
 mod scalar;
-mod text;
+mod parse;
 mod value;
-mod views;
+mod queries;
 mod wire_form;
 
 pub use conversion::Conversion;
@@ -34,13 +34,13 @@ pub use ranges::{MAX_RANGES, Range, Ranges};
 pub use reservation::{Reservation, ReservationKind};
 pub use resource::Resource;
 pub use scalar::Scalar;
-pub(crate) use text::parse_value;
+pub(crate) use parse::parse_value;
 pub use value::{MAX_ITEMS, Set, Value};
-pub use views::Summary;
+pub use queries::Summary;
 pub(crate) use wire_form::allocation_info;
 pub use wire_form::{MAX_PIECES, MAX_RESOURCES, ResourceFormat};
 
-use finder::{Builder, LONG};
+use index::{Builder, LONG};
 use std::{fmt, ops};
 
 /// One entry and how often a shared one is held; one otherwise.

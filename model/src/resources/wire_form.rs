@@ -6,7 +6,7 @@
 
 use super::{
     DiskInfo, Entry, Error, Ranges, Reservation, ReservationKind, Resource, Resources, Scalar, Set,
-    Value, finder::Builder, resource::intern,
+    Value, index::Builder, resource::intern,
 };
 use crate::{Principal, Role, label::Labels, role, wire};
 use std::sync::Arc;

@@ -26,7 +26,7 @@ pub use size::Size;
 
 use crate::{
     descriptor::{self, Message as Descriptor},
-    path, weight, wire,
+    path, decoded_size, wire,
 };
 use prost::{Message, Name};
 use serde_json::Value;
@@ -125,7 +125,7 @@ fn descriptor(name: &str) -> Result<&'static Descriptor, Error> {
 /// ```
 pub fn decode<M: Message + Name + Default>(text: &[u8]) -> Result<M, Error> {
     let wire = decode_wire(&M::full_name(), text)?;
-    weight::check(descriptor(&M::full_name())?, &wire)?;
+    decoded_size::check(descriptor(&M::full_name())?, &wire)?;
     M::decode(bytes::Bytes::from(wire)).map_err(|error| wire::Error::Decode(error).into())
 }
 

@@ -12,7 +12,7 @@ use raft::eraftpb;
 
 use crate::{
     disk::Origin,
-    members::{MemberChange, Members},
+    membership::{MemberChange, Members},
 };
 
 /// An entry of the log.

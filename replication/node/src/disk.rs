@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{NodeId, codec, codec::State, members::Members};
+use crate::{NodeId, codec, codec::State, membership::Members};
 
 /// Reads the log back. A node keeps the newest entries in memory and asks for older ones
 /// alone: after a start, and for peers that lag behind.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::{
     Cause, Committed, Disk, MemberChange, Members, Node, NodeId, Origin, Outgoing, Persist,
-    ProposeError, Ready, Role, StepError, Ticket, marks::Marks,
+    ProposeError, Ready, Role, StepError, Ticket, log_compaction::Marks,
 };
 
 /// A write that takes longer than this hangs: longer than disks that work take, and shorter than

@@ -24,11 +24,11 @@ mod disk;
 mod driver;
 mod errors;
 mod log;
-mod marks;
-mod members;
+mod log_compaction;
+mod membership;
 mod node;
-mod office;
-mod unrest;
+mod proposal_guard;
+mod leader_election;
 
 pub use disk::{
     Batch, Disk, DiskError, Origin, Stored, cut_of_state, first_state, members_of_state,
@@ -36,10 +36,10 @@ pub use disk::{
 };
 pub use driver::{Driver, Effect, Flush, Input, News, Output, Pace, Proposed};
 pub use errors::{NewError, ProposeError, StepError};
-pub use members::{MemberChange, Members};
+pub use membership::{MemberChange, Members};
 pub use node::{Committed, Config, Node, Outgoing, Peer, Persist, Read, Ready, Role, Ticket};
-pub use office::{Office, Refused};
-pub use unrest::Cause;
+pub use proposal_guard::{Office, Refused};
+pub use leader_election::Cause;
 
 /// Names a member of the group; never 0.
 pub type NodeId = u64;

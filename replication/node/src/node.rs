@@ -17,8 +17,8 @@ use crate::{
     disk::{Batch, Disk, Origin, Stored},
     errors::{NewError, ProposeError, StepError},
     log::Log,
-    members::{MemberChange, Members},
-    unrest::{Cause, Unrest},
+    membership::{MemberChange, Members},
+    leader_election::{Cause, Unrest},
 };
 
 /// What a node is started with.

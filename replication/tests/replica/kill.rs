@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use tepui_replication::{Options, ProposeError};
 
-use crate::owner::{Event, Running, options};
+use crate::harness::{Event, Running, options};
 
 const DIR: &str = "TEPUI_TEST_KILL_DIR";
 const ROUND: &str = "TEPUI_TEST_KILL_ROUND";

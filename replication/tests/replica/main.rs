@@ -1,6 +1,6 @@
 //! A replica over real disks, through starts, stops, crashes and damage.
 
-mod damage;
+mod corruption;
 mod kill;
-mod life;
-mod owner;
+mod lifecycle;
+mod harness;

@@ -39,7 +39,7 @@
 //!   every lease its whole time again, so that a failover of the masters ends none.
 //! - **[`elect`]** is an election made of these.
 
-mod clocks;
+mod clock_skew;
 mod commit;
 mod election;
 mod lease;
@@ -204,7 +204,7 @@ struct Inner {
     tls: Option<Tls>,
     patience: Duration,
     clock: Clock,
-    clocks: clocks::Clocks,
+    clocks: clock_skew::Clocks,
     /// Never held while something is waited for.
     client: std::sync::Mutex<Client>,
     /// The connection that is used now, and what came of opening it: those who wait for it open
@@ -281,7 +281,7 @@ impl State {
             tls: options.tls,
             patience: options.patience,
             clock: Clock::start(),
-            clocks: clocks::Clocks::default(),
+            clocks: clock_skew::Clocks::default(),
             client: std::sync::Mutex::new(Client::new(&options.masters, rand::random())?),
             connection: tokio::sync::Mutex::default(),
         })))

@@ -7,21 +7,21 @@
 //! Mesos takes them. A value `file://path` is replaced by the file's content, except of flags that
 //! are paths. Nothing outside this module reads the environment.
 
-pub mod absent;
+pub mod unsupported;
 mod declare;
-mod given;
+mod sources;
 pub mod value;
 
-pub use absent::Absent;
+pub use unsupported::Absent;
 pub use declare::{Declared, Flag, Texts};
 #[doc(hidden)]
 pub use declare::{default, optional, within};
-pub use given::Installation;
+pub use sources::Installation;
 pub use value::{Form, Problem, Value};
 
 use crate::logging::Format;
 use clap::{Arg, ArgAction, Command, builder::StyledStr};
-use given::Given;
+use sources::Given;
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
@@ -259,7 +259,7 @@ impl<F> Table<F> {
         let mut problems = Vec::new();
         let mut upper = Chosen::new();
         if let Some(folder) = folder {
-            let given = given::folder(folder, &mut problems);
+            let given = sources::folder(folder, &mut problems);
             self.choose(given, true, &mut upper, &mut problems);
         }
         let (mut usual, mut others) = (Vec::new(), Vec::new());
@@ -269,14 +269,14 @@ impl<F> Table<F> {
                 None => others.push((name, value)),
             }
         }
-        let variables = given::environment(others, &self.original);
+        let variables = sources::environment(others, &self.original);
         self.choose(variables, false, &mut upper, &mut problems);
         self.read_arguments(arguments, &mut upper, &mut problems)?;
         let mut chosen = Chosen::new();
-        let usual = given::environment(usual, &self.original);
+        let usual = sources::environment(usual, &self.original);
         self.choose(usual, false, &mut chosen, &mut problems);
         if let Some((_, _, etc)) = upper.get("mesos_config") {
-            let given = given::installation(
+            let given = sources::installation(
                 Path::new(etc),
                 &self.installation,
                 &self.original,
@@ -535,9 +535,9 @@ impl<F> Table<F> {
             let (here, why) = match known {
                 Known::Flag(flag) => ("taken".to_owned(), flag.help),
                 Known::Absent(it) => match it.without {
-                    absent::Without::Harmless => ("left out".to_owned(), it.reason),
-                    absent::Without::Refused => ("**refused**".to_owned(), it.reason),
-                    absent::Without::Only(values) => {
+                    unsupported::Without::Harmless => ("left out".to_owned(), it.reason),
+                    unsupported::Without::Refused => ("**refused**".to_owned(), it.reason),
+                    unsupported::Without::Only(values) => {
                         let values = format!("`{}`", values.join("`, `"));
                         (format!("{values}; others **refused**"), it.reason)
                     }

@@ -13,7 +13,7 @@
 //!
 //! To whoever answers the call it is like any other: it passes the same accounts and bounds.
 
-use crate::{frames, opening::Io};
+use crate::{grpc_framing, protocol_detect::Io};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future, stream, stream::BoxStream};
@@ -51,7 +51,7 @@ const PROTOCOL: &str = "tepui-link";
 /// After so long without a word an end says that it is there.
 pub const BEAT: Duration = Duration::from_secs(20);
 /// How it says so.
-const EMPTY: [u8; crate::messages::HEAD] = [0; _];
+const EMPTY: [u8; crate::grpc_limits::HEAD] = [0; _];
 /// For the last words of one end to reach the other.
 const LINGER: Duration = Duration::from_secs(2);
 /// Bytes that are read at a time.
@@ -139,7 +139,7 @@ impl Link {
         let (broke, why) = std::sync::mpsc::sync_channel(1);
         let pieces = socket.clone().pieces();
         let pieces = pieces.inspect_err(move |it| drop(broke.try_send(it.to_string())));
-        let reader = frames::Reader::new(Body::from_stream(pieces), most);
+        let reader = grpc_framing::Reader::new(Body::from_stream(pieces), most);
         let (listens, has_left) = oneshot::channel::<()>();
         tokio::spawn(async move {
             let says = async {
@@ -195,7 +195,7 @@ fn batches(said: impl Stream<Item = AgentMessage>) -> impl Stream<Item = Bytes> 
         let mut batch = Vec::new();
         while batch.len() < BATCH {
             match said.poll_next_unpin(context) {
-                Poll::Ready(Some(message)) => frames::put(&message, &mut batch),
+                Poll::Ready(Some(message)) => grpc_framing::put(&message, &mut batch),
                 nothing if batch.is_empty() => return nothing.map(|_| None),
                 _ => break,
             }

@@ -21,8 +21,8 @@ async fn echo(request: Request<Body>) -> Response {
         let head = [("grpc-status", "16"), ("grpc-message", "who?")];
         return axum::response::IntoResponse::into_response(head);
     }
-    let reader = frames::Reader::new(request.into_body(), MOST);
-    frames::answer(stream::unfold(Some(reader), async |reader| {
+    let reader = grpc_framing::Reader::new(request.into_body(), MOST);
+    grpc_framing::answer(stream::unfold(Some(reader), async |reader| {
         let mut reader = reader?;
         let read = reader.next_with_content(codec::decode::<AgentMessage>);
         let (kind, reader) = match read.await.transpose()? {
@@ -38,7 +38,7 @@ async fn echo(request: Request<Body>) -> Response {
         };
         let (fence, kind) = (None, Some(kind));
         let mut batch = Vec::new();
-        frames::put(&MasterMessage { fence, kind }, &mut batch);
+        grpc_framing::put(&MasterMessage { fence, kind }, &mut batch);
         Some((batch, reader))
     }))
 }

@@ -1,8 +1,8 @@
 //! One cluster for one path: whoever founds a cluster asks first.
 
 use super::{
-    keeper::Keeper,
-    order::{self, Fence, Node},
+    reconnect::Keeper,
+    znode_plan::{self, Fence, Node},
     publish::{Place, belongs_to},
     session::{Code, Error, Session, Step},
     url::Url,
@@ -129,7 +129,7 @@ async fn put(
             ..Fence::default()
         };
         let step = Step::SetData {
-            path: order::fence(&place.path),
+            path: znode_plan::fence(&place.path),
             data: fence.encode(),
             version: found.version,
         };

@@ -2,7 +2,7 @@
 
 use super::{
     LABEL,
-    keeper::Keeper,
+    reconnect::Keeper,
     session::{Error, Session},
     url::Url,
 };

@@ -13,15 +13,15 @@
 mod claim;
 mod detect;
 mod jute;
-mod keeper;
-mod order;
+mod reconnect;
+mod znode_plan;
 mod publish;
 mod session;
 mod url;
 
 pub use claim::{Claim, Claimed, ask, claim};
 pub use detect::Detector;
-pub use order::Master;
+pub use znode_plan::Master;
 pub use publish::publish;
 pub use session::{Code, Error};
 pub use url::{InvalidUrl, Url};

@@ -1,8 +1,8 @@
 //! Keeps a master published, through lost connections and sessions.
 
 use super::{
-    keeper::Keeper,
-    order::{self, Fence, Found, Master, Node, plan},
+    reconnect::Keeper,
+    znode_plan::{self, Fence, Found, Master, Node, plan},
     session::{Access, Code, Error, Session},
     url::Url,
 };
@@ -85,13 +85,13 @@ impl Place {
 
     /// Whether a cluster of ours has ever been here.
     pub(super) async fn is_there(&self, session: &Session) -> Result<bool, Error> {
-        let fence = session.exists(&order::fence(&self.path), false).await?;
+        let fence = session.exists(&znode_plan::fence(&self.path), false).await?;
         Ok(fence.is_some())
     }
 
     /// All that is there. Makes the path and the fence when they are not.
     pub(super) async fn look(&self, session: &Session) -> Result<Found<'_>, Error> {
-        let fence_path = order::fence(&self.path);
+        let fence_path = znode_plan::fence(&self.path);
         loop {
             // Before the fence, which then knows every node of ours that is seen here.
             let children = session.children(&self.path).await?;
@@ -103,7 +103,7 @@ impl Place {
             let mut nodes = Vec::new();
             for child in children {
                 let path = format!("{}/{child}", self.path);
-                if let Some(number) = order::number(&child)
+                if let Some(number) = znode_plan::number(&child)
                     && let Some((data, stat)) = session.data(&path).await?
                 {
                     nodes.push(Node {
@@ -131,9 +131,9 @@ impl Place {
             path = format!("{path}/{part}");
             self.make_node(session, &path, b"").await?;
         }
-        self.make_node(session, &order::skipped(&self.path), b"")
+        self.make_node(session, &znode_plan::skipped(&self.path), b"")
             .await?;
-        self.make_node(session, &order::fence(&self.path), b"{}")
+        self.make_node(session, &znode_plan::fence(&self.path), b"{}")
             .await
     }
 

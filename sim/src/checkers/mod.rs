@@ -12,16 +12,16 @@ pub mod frameworks;
 pub mod history;
 pub mod jobs;
 pub mod leaders;
-pub mod lives;
+pub mod launch_once;
 pub mod offers;
-pub mod orders;
+pub mod operator_requests;
 pub mod outbox;
 pub mod registers;
 pub mod services;
 pub mod tasks;
 pub mod updates;
 pub mod volumes;
-pub mod works;
+pub mod single_task;
 
 use crate::plan::Shape;
 use tepui_master_machine::{
@@ -42,7 +42,7 @@ pub struct Checkers {
     /// What was asked for.
     pub tasks: tasks::Tasks,
     /// One life for each task, on resources that are there.
-    pub lives: lives::Lives,
+    pub lives: launch_once::Lives,
     /// Each update once, in order, none invented.
     pub updates: updates::Updates,
     /// Data is made and destroyed by order alone.
@@ -56,13 +56,13 @@ pub struct Checkers {
     /// No framework is forgotten too soon.
     pub frameworks: frameworks::Frameworks,
     /// What the operator was promised.
-    pub orders: orders::Orders,
+    pub orders: operator_requests::Orders,
     /// What clients of the state service saw.
     pub registers: registers::Registers,
     /// Who was elected by it.
     pub leaders: leaders::Leaders,
     /// One task for each instance of a service and each run of a job.
-    pub works: works::Works,
+    pub works: single_task::Works,
     /// What clients of services were promised.
     pub services: services::Services,
     /// What was seen of runs stays.
@@ -79,17 +79,17 @@ impl Checkers {
             durability: durability::Durability::default(),
             outbox: outbox::Order::default(),
             tasks: tasks::Tasks::new(shape),
-            lives: lives::Lives::default(),
+            lives: launch_once::Lives::default(),
             updates: updates::Updates::default(),
             volumes: volumes::Volumes::default(),
             fences: fences::Fences::default(),
             commands: commands::CommandSequences::default(),
             offers: offers::Offers::default(),
             frameworks: frameworks::Frameworks::new(shape),
-            orders: orders::Orders::default(),
+            orders: operator_requests::Orders::default(),
             registers: registers::Registers::new(drift, leaps),
             leaders: leaders::Leaders::new(drift, leaps),
-            works: works::Works::default(),
+            works: single_task::Works::default(),
             services: services::Services::default(),
             jobs: jobs::Jobs::default(),
         }

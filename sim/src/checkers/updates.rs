@@ -1,7 +1,7 @@
 //! Every status update is acknowledged once and in order, none is invented, none contradicts what
 //! happened or what was said before.
 
-use super::{lives::Lives, tasks::Tasks};
+use super::{launch_once::Lives, tasks::Tasks};
 use crate::trace::bytes_hash;
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,10 +1,10 @@
 //! Our scheduler of jobs: what people want of it, and what must become of that.
 
-mod people;
+mod users;
 
-pub(super) use people::STAYS;
+pub(super) use users::STAYS;
 
-use super::reign::{Scene, Trade, Work};
+use super::leader::{Scene, Trade, Work};
 use crate::{
     checkers::jobs::{CLOCKED, check_due_times, check_ends, check_flows},
     core::Core,
@@ -14,7 +14,7 @@ use crate::{
 use std::time::Duration;
 use tepui_chronos_machine::{
     Jobs, Settings,
-    ask::{Ask, Reply},
+    command::{Ask, Reply},
     runs::{Cause, Run},
     state::View,
 };
@@ -45,7 +45,7 @@ impl Trade for Jobs {
     }
 
     fn wish(random: &mut Random, _: &Style, view: &View) -> Option<Ask> {
-        people::ask(random, view)
+        users::ask(random, view)
     }
 
     fn answered(_: &mut Core, _: usize, _: &Reply) {}

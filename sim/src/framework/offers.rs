@@ -2,7 +2,7 @@
 
 use super::{About, Event, Framework};
 use crate::{
-    choices,
+    offer_strategies,
     clock::SECOND,
     core::{Core, Event as WorldEvent},
     trace::note,
@@ -46,7 +46,7 @@ impl Framework {
 
     pub(super) fn offered(&mut self, core: &mut Core, offers: Vec<wire::Offer>) {
         if let Some(process) = &self.process {
-            let roles = offers.iter().map(choices::role_of);
+            let roles = offers.iter().map(offer_strategies::role_of);
             let mut roles = roles.filter(|it| process.muted || !process.roles.contains(it));
             if let Some(role) = roles.next() {
                 let text = format!(
@@ -58,7 +58,7 @@ impl Framework {
             }
         }
         if let Some(rack) = self.style.rack {
-            let mut agents = offers.iter().map(choices::agent_of);
+            let mut agents = offers.iter().map(offer_strategies::agent_of);
             if let Some(agent) = agents.find(|it| it % RACKS != rack) {
                 let text = format!(
                     "framework {} is offered agent {agent}, which is not in rack {rack}",
@@ -100,16 +100,16 @@ impl Framework {
             return;
         };
         let mut kept = std::mem::take(&mut process.kept);
-        kept.sort_by_key(choices::place_of);
+        kept.sort_by_key(offer_strategies::place_of);
         let together = self.random.chance(100);
         let same = |left: &wire::Offer, right: &wire::Offer| {
-            choices::place_of(left) == choices::place_of(right)
+            offer_strategies::place_of(left) == offer_strategies::place_of(right)
         };
         let groups = kept.chunk_by(|left, right| together || same(left, right));
         for offers in groups {
             let (style, random) = (&self.style, &mut self.random);
             let answer =
-                choices::answer_roughly(core, style, self.number, &mut self.store, random, offers);
+                offer_strategies::answer_roughly(core, style, self.number, &mut self.store, random, offers);
             let about = About::Answer {
                 tasks: answer.tasks,
                 offers: offers.iter().map(|it| it.id.value.clone()).collect(),
@@ -125,7 +125,7 @@ impl Framework {
                 .frameworks
                 .may_offer(core.now, self.number, &offer);
             core.judge("frameworks", verdict);
-            let answer = choices::answer(
+            let answer = offer_strategies::answer(
                 core,
                 &self.style,
                 self.number,

@@ -1,8 +1,8 @@
 //! Our scheduler of services: what people want of it, and what must become of that.
 
-mod people;
+mod users;
 
-use super::reign::{Scene, Trade, Work};
+use super::leader::{Scene, Trade, Work};
 use crate::{
     core::Core,
     random::Random,
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use tepui_marathon_machine::{
-    Ask, Instance, InstanceId, Reply, Services, Settings, ask::Change, services::capacity,
+    Ask, Instance, InstanceId, Reply, Services, Settings, command::Change, scheduler::upgrade_invariants,
     state::View,
 };
 use tepui_model::wire;
@@ -41,7 +41,7 @@ impl Trade for Services {
     }
 
     fn wish(random: &mut Random, style: &Style, view: &View) -> Option<Ask> {
-        people::ask(random, style.kind == Kind::Services { data: true }, view)
+        users::ask(random, style.kind == Kind::Services { data: true }, view)
     }
 
     fn answered(core: &mut Core, framework: usize, reply: &Reply) {
@@ -61,7 +61,7 @@ impl Trade for Services {
         let is_by_name = |it: &Ask| matches!(it.change, Change::Kill { .. } | Change::Cancel(_));
         match ask.is_some_and(is_by_name) {
             true => Ok(()),
-            false => capacity::check(from, to),
+            false => upgrade_invariants::check(from, to),
         }
     }
 

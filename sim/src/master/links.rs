@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::{
     input::{ConnectionId, Input},
     model::link::{self, agent_message, master_message},
-    rota::Class,
+    fair_queue::Class,
 };
 
 /// An invited agent that has not answered for so long gives its place to the next one.

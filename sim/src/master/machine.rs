@@ -19,8 +19,8 @@ use tepui_master_machine::{
     model::{log, wire},
     outbox::Round,
     output::Outgoing,
-    reign::{Birth, Flush, Limits, Proposal, Reign},
-    rota::{Class, Rota, Turn},
+    group_commit::{Birth, Flush, Limits, Proposal, Reign},
+    fair_queue::{Class, Rota, Turn},
 };
 use tepui_state::ClusterState;
 

@@ -5,11 +5,11 @@
 //! connections that become inputs and messages that become frames (`door`). Only what does the
 //! I/O is simulated.
 
-mod door;
+mod connections;
 mod links;
 mod machine;
 mod raft;
-mod rows;
+mod snapshots;
 
 use crate::{
     clock::{Clock, MILLI, SECOND},
@@ -20,12 +20,12 @@ use crate::{
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use tepui_master_machine::committed::CommittedState;
+use tepui_master_machine::committed_state::CommittedState;
 use tepui_model::time::Instant;
 use tepui_replication_node::{Batch, Input, MemberChange, Members, NodeId, Origin, Role, Ticket};
 
 pub(crate) use raft::Raft;
-pub use rows::Copied;
+pub use snapshots::Copied;
 
 /// Length of a tick of the replicated log.
 pub const TICK: u64 = 10 * MILLI;
@@ -166,12 +166,12 @@ pub struct Process {
     pub committed: CommittedState,
     /// The machine's thread.
     pub(crate) thread: machine::Thread,
-    door: door::Door,
+    door: connections::Door,
     links: links::Links,
     /// Peers that were promised rows, and nothing was heard of it since.
-    promises: BTreeMap<NodeId, rows::Promise>,
+    promises: BTreeMap<NodeId, snapshots::Promise>,
     /// A ticket whose rows are on their way.
-    fetch: Option<rows::Fetch>,
+    fetch: Option<snapshots::Fetch>,
 }
 
 /// A master.

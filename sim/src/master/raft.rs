@@ -3,7 +3,7 @@
 //! In which order things are done is decided there, as in production; here are simulated threads and
 //! a simulated disk.
 
-use super::{Body, Event, Fatal, Process, TICK, machine::Control, rows::RowsWork};
+use super::{Body, Event, Fatal, Process, TICK, machine::Control, snapshots::RowsWork};
 use crate::{
     clock::{MILLI, SECOND},
     core::{Core, Event as WorldEvent},
@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use tepui_master_machine::committed::CommittedState;
+use tepui_master_machine::committed_state::CommittedState;
 use tepui_model::{log::operation::Kind, time::Instant};
 use tepui_replication_node::{
     Committed, Config, Driver, Effect, Input, News, Node, NodeId, Office, Outgoing, Pace, Persist,
@@ -103,7 +103,7 @@ impl Process {
             },
             committed: CommittedState::new(committed),
             thread: super::machine::Thread::default(),
-            door: super::door::Door::default(),
+            door: super::connections::Door::default(),
             links: super::links::Links::default(),
             promises: BTreeMap::new(),
             fetch: None,

@@ -3,7 +3,7 @@
 use super::{Scenario, crash_leader, fault, leaders, plan, shape, works, works_late};
 use crate::{
     clock::SECOND,
-    mistakes,
+    invalid_requests,
     network::Host,
     plan::{Act, Fault, Limits, Part, Shape},
     random::Random,
@@ -223,7 +223,7 @@ pub(super) const MISTAKES: Scenario = Scenario {
             ..Style::of(Kind::Careless)
         };
         let shape = shape(seed, vec![careless(false), careless(true), Style::batch()]);
-        let orders = 1..=mistakes::ORDERS.len();
+        let orders = 1..=invalid_requests::ORDERS.len();
         let orders = orders.map(|it| (it as u64 * SECOND, Part::Act(Act::Mistake(it))));
         plan(shape, orders.collect())
     },

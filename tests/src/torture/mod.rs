@@ -6,7 +6,7 @@
 //! [`net`]. The binary `torture` is its command line.
 
 pub mod faults;
-pub mod foreign;
+pub mod third_party_clients;
 pub mod history;
 pub mod net;
 pub mod nodes;
@@ -103,7 +103,7 @@ pub async fn run(options: Options) -> Result<Report> {
         frameworks.push(tokio::spawn(framework));
     }
     for (kind, python) in &options.foreign {
-        let settings = foreign::Settings {
+        let settings = third_party_clients::Settings {
             kind,
             python: python.clone(),
             masters: cluster.master_addresses(),
@@ -111,7 +111,7 @@ pub async fn run(options: Options) -> Result<Report> {
             lives: options.folder.join("lives"),
             seed: options.seed,
         };
-        let framework = foreign::run(settings, history.clone(), stopped.clone());
+        let framework = third_party_clients::run(settings, history.clone(), stopped.clone());
         frameworks.push(tokio::spawn(framework));
     }
     let calls = Arc::new(registers::Calls::default());

@@ -402,7 +402,7 @@ impl Drop for Nodes {
         for node in self.agents.iter_mut().chain(&mut self.masters) {
             let _ = node.kill();
         }
-        crate::leftovers::remove(&self.folder);
+        crate::cleanup::remove(&self.folder);
     }
 }
 

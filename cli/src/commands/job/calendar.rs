@@ -1,9 +1,9 @@
 //! `tepui job calendar`: days on which several jobs do not run.
 
-use super::way::{self, Way};
+use super::client::{self, Way};
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     ids,
     output::{self, Column},
 };
@@ -48,7 +48,7 @@ fn words(list: &Value) -> String {
 }
 
 fn path(name: &str) -> String {
-    format!("/calendars/{}", way::escaped(name))
+    format!("/calendars/{}", client::escaped(name))
 }
 
 /// Runs one of them.
@@ -57,7 +57,7 @@ pub(super) async fn run(context: &Context, way: &Way, command: Command) -> Resul
         Command::List => list(context, way).await,
         Command::Set { name, days } => {
             let question = format!("Give the calendar {name} these days?");
-            asking::ask(context, Deed::Usual, &question)?;
+            confirm::ask(context, Deed::Usual, &question)?;
             way.ask("PUT", &path(&name), &[], &json!(days)).await?;
             let said = format!("{name}: no job that keeps it runs on {}", days.join(", "));
             output::tell_answer(context, &json!({ "name": name, "days": days }), &said)
@@ -66,7 +66,7 @@ pub(super) async fn run(context: &Context, way: &Way, command: Command) -> Resul
             let calendars = way.calendars().await?;
             let names = calendars.keys().map(String::as_str);
             let name = ids::choose("calendar", "tepui job calendar list", &name, names)?;
-            asking::ask(context, Deed::Final, &format!("Delete {name}?"))?;
+            confirm::ask(context, Deed::Final, &format!("Delete {name}?"))?;
             way.ask("DELETE", &path(&name), &[], &Value::Null).await?;
             super::done(context, &name, "is deleted")
         }

@@ -1,12 +1,12 @@
 //! `tepui job create`: jobs out of a file, or one in a few words.
 
-use super::{shown, way::Way};
+use super::{display, client::Way};
 use crate::{
     Context,
-    asking::{self, Deed},
-    described,
+    confirm::{self, Deed},
+    spec_file,
     output::{self, tell},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
@@ -68,11 +68,11 @@ pub(super) struct Options {
 /// Makes them, or changes those that are there.
 pub(super) async fn run(context: &Context, way: &Way, options: &Options) -> Result<()> {
     let jobs = match &options.file {
-        Some(file) => listed(described::read(file)?)?,
+        Some(file) => listed(spec_file::read(file)?)?,
         None => vec![described(options, zone())?],
     };
     if options.dry_run {
-        return shown::preview(context, way, &jobs).await;
+        return display::preview(context, way, &jobs).await;
     }
     let known = way.names().await?;
     let is_known = |job: &Value| known.iter().any(|it| it == text(job, "name"));
@@ -84,7 +84,7 @@ pub(super) async fn run(context: &Context, way: &Way, options: &Options) -> Resu
     );
     let names: Vec<&str> = jobs.iter().map(name).collect();
     let question = format!("Make or change {}?", names.join(", "));
-    asking::ask(context, Deed::Usual, &question)?;
+    confirm::ask(context, Deed::Usual, &question)?;
     for job in &jobs {
         let (name, is_known) = (name(job), is_known(job));
         if context.json {
@@ -95,7 +95,7 @@ pub(super) async fn run(context: &Context, way: &Way, options: &Options) -> Resu
         way.put(job, is_known).await?;
         let what = if is_known { "is changed" } else { "is made" };
         tell!("{name}: {what}{}", next(way, job).await?);
-        for remark in shown::remarks(&preview) {
+        for remark in display::remarks(&preview) {
             tell!("{remark}");
         }
     }
@@ -111,7 +111,7 @@ fn name(job: &Value) -> &str {
 
 /// When a job runs next that was made, behind what is said of it.
 async fn next(way: &Way, job: &Value) -> Result<String> {
-    let after = shown::after(job);
+    let after = display::after(job);
     if !after.is_empty() {
         return Ok(format!(", and runs {after}"));
     }
@@ -119,7 +119,7 @@ async fn next(way: &Way, job: &Value) -> Result<String> {
         return Ok(", and runs now".to_owned());
     }
     let coming = way.coming(name(job), 1).await?;
-    let next = coming.first().map(|it| shown::moment(it));
+    let next = coming.first().map(|it| display::moment(it));
     Ok(next.map_or_else(String::new, |it| format!(", and runs next {it}")))
 }
 

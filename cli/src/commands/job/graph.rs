@@ -1,6 +1,6 @@
 //! Who runs after whom, as a tree for people.
 
-use super::way::Way;
+use super::client::Way;
 use crate::{Context, output};
 use anyhow::Result;
 use serde_json::{Value, json};

@@ -4,25 +4,25 @@
 
 mod calendar;
 mod create;
-pub(crate) mod first;
+pub(crate) mod demo;
 mod graph;
-mod shown;
-mod way;
+mod display;
+mod client;
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     commands::logs,
     ids, output,
-    problem::Kind,
-    variables,
+    exit_code::Kind,
+    env_vars,
 };
 use anyhow::{Result, ensure};
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use tepui_operator_api::text;
-use way::Way;
+use client::Way;
 
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
@@ -143,10 +143,10 @@ struct Run {
 pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
     let way = Way::find(context, options.jobs.as_deref()).await?;
     match options.command {
-        Command::List | Command::Status { job: None } => shown::list(context, &way).await?,
+        Command::List | Command::Status { job: None } => display::list(context, &way).await?,
         Command::Show(One { job }) | Command::Status { job: Some(job) } => {
             let name = way.name(&job).await?;
-            shown::show(context, &way, &name).await?;
+            display::show(context, &way, &name).await?;
         }
         Command::Create(it) => create::run(context, &way, &it).await?,
         Command::Run(it) => return start(context, &way, &it).await,
@@ -154,7 +154,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             let name = way.name(&one.job).await?;
             let mut runs = way.runs(&name).await?;
             runs.truncate(lines.unwrap_or(usize::MAX));
-            shown::history(context, &name, &runs)?;
+            display::history(context, &name, &runs)?;
         }
         Command::Logs {
             one,
@@ -191,14 +191,14 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             if children == Children::Refuse {
                 refuse_heirs(&way, &name).await?;
             }
-            asking::ask(context, Deed::Final, &format!("Delete {name}?"))?;
+            confirm::ask(context, Deed::Final, &format!("Delete {name}?"))?;
             let children = match children {
                 Children::Refuse => "refuse",
                 Children::Inherit => "inherit",
                 Children::Detach => "detach",
             };
             let query = [("children", children)];
-            way.ask("DELETE", &way::job(&name), &query, &Value::Null)
+            way.ask("DELETE", &client::job(&name), &query, &Value::Null)
                 .await?;
             done(context, &name, "is deleted")?;
         }
@@ -215,12 +215,12 @@ fn done(context: &Context, name: &str, what: &str) -> Result<()> {
 /// Ends what a job has under way, and what waits to be.
 async fn kill(context: &Context, way: &Way, named: &str) -> Result<()> {
     let name = way.name(named).await?;
-    asking::ask(context, Deed::Usual, &format!("End the runs of {name}?"))?;
+    confirm::ask(context, Deed::Usual, &format!("End the runs of {name}?"))?;
     let runs = way.runs(&name).await?;
-    let open = runs.iter().filter(|it| way::is_open(it));
+    let open = runs.iter().filter(|it| client::is_open(it));
     let mut ended = Vec::new();
     for run in open.map(|it| text(it, "id")) {
-        let path = format!("{}/runs/{}", way::job(&name), way::stamp(run));
+        let path = format!("{}/runs/{}", client::job(&name), client::stamp(run));
         way.ask("DELETE", &path, &[], &Value::Null).await?;
         ended.push(run);
     }
@@ -265,7 +265,7 @@ fn given(options: &Run) -> Result<Value> {
 
 /// Variables as a job has them.
 fn environment(said: &[String]) -> Result<Vec<Value>> {
-    let variables = said.iter().map(|it| variables::read(it));
+    let variables = said.iter().map(|it| env_vars::read(it));
     let variables =
         variables.map(|it| it.map(|(name, value)| json!({ "name": name, "value": value })));
     variables.collect()
@@ -274,15 +274,15 @@ fn environment(said: &[String]) -> Result<Vec<Value>> {
 /// Starts a job, and waits for its end where that is wanted.
 async fn start(context: &Context, way: &Way, options: &Run) -> Result<ExitCode> {
     let name = way.name(&options.one.job).await?;
-    asking::ask(context, Deed::Usual, &format!("Run {name} now?"))?;
-    let runs = format!("{}/runs", way::job(&name));
+    confirm::ask(context, Deed::Usual, &format!("Run {name} now?"))?;
+    let runs = format!("{}/runs", client::job(&name));
     let id = match &options.again {
         None => {
             let answer = way.ask("POST", &runs, &[], &given(options)?).await?;
             text(&answer, "run").to_owned()
         }
         Some(run) => {
-            let path = format!("{runs}/{}", way::stamp(run));
+            let path = format!("{runs}/{}", client::stamp(run));
             way.ask("PUT", &path, &[], &Value::Null).await?;
             // The newest that repeats one.
             let runs = way.runs(&name).await?;
@@ -311,7 +311,7 @@ async fn switch(context: &Context, way: &Way, named: &str, is_disabled: bool) ->
         true => format!("Disable {name}?"),
         false => format!("Enable {name}?"),
     };
-    asking::ask(context, Deed::Usual, &question)?;
+    confirm::ask(context, Deed::Usual, &question)?;
     way.disable(&name, is_disabled).await?;
     let what = if is_disabled {
         "is disabled"
@@ -327,13 +327,13 @@ async fn attempt(way: &Way, name: &str, run: Option<&str>) -> Result<Value> {
     let list = format!("tepui job history {name}");
     let wanted = match run {
         Some(run) => {
-            let stamps = runs.iter().map(|it| way::stamp(text(it, "id")));
-            Some(ids::choose("run", &list, way::stamp(run), stamps)?)
+            let stamps = runs.iter().map(|it| client::stamp(text(it, "id")));
+            Some(ids::choose("run", &list, client::stamp(run), stamps)?)
         }
         None => None,
     };
     let is_meant = |it: &&Value| {
-        let stamp = way::stamp(text(it, "id"));
+        let stamp = client::stamp(text(it, "id"));
         wanted.as_ref().is_none_or(|run| run == stamp)
     };
     let mut attempts = runs

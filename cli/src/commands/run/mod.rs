@@ -8,18 +8,18 @@
 //! With `--detach` it leaves once they run. The master knows such frameworks by a label, and looks after
 //! their tasks itself.
 
-mod copying;
-mod ending;
-mod what;
+mod stream_output;
+mod exit_status;
+mod spec;
 
 use crate::{
-    Context, accounts, output,
-    problem::Kind,
+    Context, credentials, output,
+    exit_code::Kind,
     sandbox::{self, Place, Source},
-    waiting,
+    pending_reason,
 };
 use anyhow::{Context as _, Result};
-use copying::{Copied, Output};
+use stream_output::{Copied, Output};
 use serde_json::json;
 use std::{collections::BTreeMap, pin::pin, process::ExitCode, time::Duration};
 use tepui_model::label::{DETACHED, READER};
@@ -29,8 +29,8 @@ use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
-pub(crate) use what::Options;
-use what::Wanted;
+pub(crate) use spec::Options;
+use spec::Wanted;
 
 /// How long a task waits for room before it is said why.
 const UNEXPLAINED: Duration = Duration::from_secs(1);
@@ -159,7 +159,7 @@ async fn whole(
             answer["output_lost"] = json!(copied.lost);
             output::line(format_args!("{answer}"))?;
         }
-        let own = match ending::exit_code(status) {
+        let own = match exit_status::exit_code(status) {
             0 if copied.lost > 0 => Kind::OutputLost.status(),
             code => code,
         };
@@ -331,7 +331,7 @@ impl Running<'_> {
         let agent = &offer.agent_id.value;
         if self.wanted.needs_given_out(offer) && !self.given_out.contains_key(agent) {
             // Without an answer the engine says whether a port is free.
-            let ports = what::given_out(&self.api, agent).await.unwrap_or_default();
+            let ports = spec::given_out(&self.api, agent).await.unwrap_or_default();
             self.given_out.insert(agent.clone(), ports);
         }
         let given_out = self.given_out.get(agent).map_or(&[][..], Vec::as_slice);
@@ -385,7 +385,7 @@ impl Running<'_> {
         let (need, role) = (self.wanted.need(self.options), self.options.role.clone());
         let mut over = self.over.subscribe();
         tokio::spawn(async move {
-            let why = waiting::why(&api, &framework, &role, need);
+            let why = pending_reason::why(&api, &framework, &role, need);
             let lines = tokio::select! {
                 // Without an answer there is nothing to add.
                 lines = why => lines.unwrap_or_default(),
@@ -487,7 +487,7 @@ impl Running<'_> {
                 false => output::line(format_args!("{}", task.id))?,
             }
             if let Some(status) = task.ended.as_ref().filter(|_| code == 0) {
-                code = ending::exit_code(status);
+                code = exit_status::exit_code(status);
             }
         }
         Ok(ExitCode::from(code))
@@ -503,7 +503,7 @@ async fn until(at: Option<Instant>) {
 
 /// What the master refuses for good.
 fn refused(error: tepui_scheduler_api::Error) -> anyhow::Error {
-    accounts::advise(error.into()).context(Kind::CannotRun.with("the task was not run"))
+    credentials::advise(error.into()).context(Kind::CannotRun.with("the task was not run"))
 }
 
 /// `host:port`; IPv6 addresses in brackets.

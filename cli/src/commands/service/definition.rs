@@ -1,6 +1,6 @@
 //! Definitions of services.
 
-use crate::problem::Kind;
+use crate::exit_code::Kind;
 use anyhow::Result;
 use serde_json::Value;
 use tepui_operator_api::text;

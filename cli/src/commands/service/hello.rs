@@ -1,7 +1,7 @@
 //! The first service of `tepui local --demo`: each instance answers with a page that says which one it is.
 
-use super::way::Way;
-use crate::{Context, output::tell, problem::Kind};
+use super::client::Way;
+use crate::{Context, output::tell, exit_code::Kind};
 use anyhow::{Context as _, Result, bail};
 use axum::{Router, response::Html, routing::get};
 use serde_json::json;

@@ -5,23 +5,23 @@
 
 mod definition;
 pub(crate) mod hello;
-mod shown;
-mod way;
+mod display;
+mod client;
 
 use crate::{
     Context,
-    asking::{self, Deed},
+    confirm::{self, Deed},
     commands::logs,
-    described,
+    spec_file,
     output::{self, tell},
-    problem::Kind,
+    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::{path::PathBuf, process::ExitCode};
 use tepui_operator_api::{list, text};
-use way::Way;
+use client::Way;
 
 /// Options of `tepui service`.
 #[derive(Debug, clap::Args)]
@@ -131,10 +131,10 @@ struct Change {
 pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
     let way = Way::find(context, options.services.as_deref()).await?;
     match options.command {
-        Command::List { group } => shown::list(context, &way, group.as_deref()).await?,
+        Command::List { group } => display::list(context, &way, group.as_deref()).await?,
         Command::Show(it) => {
             let app = way.app(&it.service).await?;
-            shown::show(context, &way, app).await?;
+            display::show(context, &way, app).await?;
         }
         Command::Create(it) => create(context, &way, it).await?,
         Command::Scale {
@@ -144,14 +144,14 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         } => {
             let id = way.id(&one.service).await?;
             let question = format!("Have {instances} instances of {id}?");
-            asking::ask(context, Deed::Usual, &question)?;
+            confirm::ask(context, Deed::Usual, &question)?;
             let said = format!("{id} gets {instances} instances");
             let body = json!({ "instances": instances });
             done(context, &way, &change, ("PUT", &app(&id)), &body, &said).await?;
         }
         Command::Restart { one, change } => {
             let id = way.id(&one.service).await?;
-            asking::ask(context, Deed::Usual, &format!("Restart {id}?"))?;
+            confirm::ask(context, Deed::Usual, &format!("Restart {id}?"))?;
             let path = format!("{}/restart", app(&id));
             let said = format!("{id} restarts");
             done(context, &way, &change, ("POST", &path), &Value::Null, &said).await?;
@@ -167,12 +167,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         }
         Command::Explain(it) => {
             let app = way.app(&it.service).await?;
-            shown::explain(context, &way, &app).await?;
+            display::explain(context, &way, &app).await?;
         }
         Command::Delete { one, change } => {
             let id = way.id(&one.service).await?;
             let question = format!("End {id} and all its instances?");
-            asking::ask(context, Deed::Final, &question)?;
+            confirm::ask(context, Deed::Final, &question)?;
             let said = format!("{id} ends");
             done(
                 context,
@@ -231,7 +231,7 @@ async fn finish(
 }
 
 async fn create(context: &Context, way: &Way, options: Create) -> Result<()> {
-    let body = described::read(&options.file)?;
+    let body = spec_file::read(&options.file)?;
     let request = definition::request(&body, options.update)?;
     let mut query = Vec::new();
     if options.dry_run {
@@ -254,7 +254,7 @@ async fn create(context: &Context, way: &Way, options: Create) -> Result<()> {
         .ask(request.method, &request.path, &query, &body)
         .await?;
     if options.dry_run {
-        return shown::plan(context, &answer);
+        return display::plan(context, &answer);
     }
     let what = match text(&body, "id") {
         "" => "everything",
@@ -278,7 +278,7 @@ async fn rollback(
         Some(version) => version,
         None => before(way, &id, &now).await?,
     };
-    asking::ask(
+    confirm::ask(
         context,
         Deed::Usual,
         &format!("Take {id} back to {version}?"),

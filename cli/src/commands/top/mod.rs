@@ -12,7 +12,7 @@ use crate::{
     commands::explain,
     lists::live::{Live, Rows},
     output,
-    problem::Kind,
+    exit_code::Kind,
     sandbox::{From, Source, Stream, To},
 };
 use anyhow::{Context as _, Result};

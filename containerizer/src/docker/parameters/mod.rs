@@ -9,8 +9,8 @@ mod ports;
 pub mod table;
 mod values;
 
-use super::{creation::Creation, mapping::OWNER_LABEL};
-use crate::view::{Place, View};
+use super::{create_request::Creation, mapping::OWNER_LABEL};
+use crate::sandbox_paths::{Place, View};
 use bollard::models::{
     DeviceRequest, HealthConfig, HostConfigCgroupnsModeEnum, ResourcesBlkioWeightDevice,
     RestartPolicy, RestartPolicyNameEnum, ThrottleDevice,

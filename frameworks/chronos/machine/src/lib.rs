@@ -14,21 +14,21 @@
 //!   everywhere.
 
 pub mod api;
-pub mod ask;
+pub mod command;
 pub mod fuzzing;
 pub mod graph;
 pub mod job;
-pub mod jobs;
+pub mod scheduler;
 mod launch;
-pub mod links;
-pub mod news;
+pub mod urls;
+pub mod notification;
 pub mod runs;
 pub mod schedule;
 pub mod settings;
 pub mod state;
 
 pub use job::Job;
-pub use jobs::Jobs;
+pub use scheduler::Jobs;
 pub use schedule::Schedule;
 pub use settings::Settings;
 pub use state::State;

@@ -6,14 +6,14 @@
 use crate::{
     Job,
     graph::{Graph, JobName},
-    jobs::needs::AllNeeds,
-    news::News,
+    scheduler::demand::AllNeeds,
+    notification::News,
     runs::{Run, RunId},
     schedule::Calendars,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{fmt, ops::RangeInclusive, sync::Arc};
-use tepui_driver_machine::{Timestamp, appetite::Refused};
+use tepui_driver_machine::{Timestamp, offer_demand::Refused};
 
 /// Names a definition by its job and its time, as runs are named.
 pub type VersionId = RunId;

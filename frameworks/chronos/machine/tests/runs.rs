@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use support::{Crash, World};
 use tepui_chronos_machine::{
-    ask::Ask,
-    news::{Cause as Why, Event},
+    command::Ask,
+    notification::{Cause as Why, Event},
     runs::{Cause, End, Reason, Run, State},
 };
 use tepui_driver_machine::{Input, Scheduler, Ticket};

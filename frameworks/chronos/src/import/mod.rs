@@ -10,12 +10,12 @@
 //! - What is here already is not replaced unasked: to repeat it does no harm.
 //! - A job that cannot be taken keeps no other back.
 
-mod found;
+mod source;
 mod plan;
 
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
-use found::{Body, Found};
+use source::{Body, Found};
 use plan::{Fate, Plan, Wishes};
 use serde_json::Value;
 use std::{

@@ -1,6 +1,6 @@
 //! What becomes of each job that is found, and the plan as people read it.
 
-use super::found::Body;
+use super::source::Body;
 use std::{collections::BTreeMap, fmt};
 
 /// What is done with a job.

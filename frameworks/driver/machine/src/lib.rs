@@ -15,21 +15,21 @@
 //! - One commit is under way at a time, and carries the token of the leadership that decided it.
 //! - No clock, no randomness, no I/O: time and seeds are arguments.
 
-pub mod appetite;
+pub mod offer_demand;
 pub mod constraint;
-pub mod fate;
+pub mod task_outcome;
 pub mod format;
 pub mod health;
 pub mod journal;
-pub mod kills;
-pub mod matching;
-pub mod moment;
-pub mod room;
+pub mod kill_queue;
+pub mod offer_matching;
+pub mod now;
+pub mod storage_quota;
 pub mod scheduler;
 
 pub use journal::{Journal, Outcome, Said, Spoilt};
-pub use moment::{Moment, Timestamp};
-pub use room::{Room, Unfit};
+pub use now::{Moment, Timestamp};
+pub use storage_quota::{Room, Unfit};
 pub use scheduler::{BadRow, Input, Output, Row, Scheduler, Ticket, Write};
 /// What is said to the masters and heard from them, ids, and the time that timers go by.
 pub use tepui_model::{Uuid, time::Instant, wire};

@@ -2,14 +2,14 @@
 //!
 //! A [`Program`] says what one has that others have not.
 
-mod surroundings;
-pub mod values;
+mod config;
+pub mod flag_values;
 
-pub use surroundings::{Asked, Surroundings};
+pub use config::{Asked, Surroundings};
 
 use crate::{
     Options, Service,
-    doors::{self, Doors},
+    api::{self, Doors},
 };
 use anyhow::{Context as _, Result};
 use axum::Router;
@@ -20,7 +20,7 @@ use tepui_operator_api::Api;
 use tepui_server::{
     flags::{Parsed, Start, Table},
     listener::{Listener, Stop},
-    problems::Problems,
+    startup_errors::Problems,
     startup, system, tls,
 };
 use tokio::{
@@ -134,7 +134,7 @@ async fn open<P: Program>(program: P) -> Result<Running<P::Scheduler>> {
     })?;
     let doors = Doors::new(
         scheduler.clone(),
-        doors::Settings {
+        api::Settings {
             via: P::VIA,
             node: node.clone(),
             authority: around.authority.clone(),

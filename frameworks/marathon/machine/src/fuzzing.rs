@@ -2,7 +2,7 @@
 
 use crate::{
     Json, PathId, Settings,
-    definition::{from_row, make, roles::Roles, to_row},
+    definition::{from_row, pipeline, roles::Roles, to_row},
 };
 
 /// Reads the body of a request as an app. One that is taken reads back from its row.
@@ -11,8 +11,8 @@ pub fn services(data: &[u8]) {
         return;
     };
     // What changes an app is read otherwise.
-    let _ = make::part(&body, &Settings::default());
-    let Ok(draft) = make::whole(&body) else {
+    let _ = pipeline::part(&body, &Settings::default());
+    let Ok(draft) = pipeline::whole(&body) else {
         return;
     };
     let roles = Roles {
@@ -22,7 +22,7 @@ pub fn services(data: &[u8]) {
         force: false,
         lenient: false,
     };
-    let made = make::finished(draft, &PathId::root(), &Settings::default(), &roles);
+    let made = pipeline::finished(draft, &PathId::root(), &Settings::default(), &roles);
     if let Ok(app) = made {
         let again = from_row(&to_row(&app)).expect("what was written is read");
         assert_eq!(again, app);

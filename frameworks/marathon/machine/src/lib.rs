@@ -19,30 +19,30 @@
 //! - A version of a definition never changes.
 
 pub mod api;
-pub mod ask;
+pub mod command;
 pub mod body;
-pub mod change;
+pub mod update;
 pub mod definition;
 pub mod deployment;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod instance;
 mod launch;
-pub mod note;
+pub mod event;
 pub mod path;
-pub mod refusals;
-pub mod services;
+pub mod offer_rejections;
+pub mod scheduler;
 pub mod settings;
 pub mod state;
 
-pub use ask::{Ask, Refusal, Reply};
+pub use command::{Ask, Refusal, Reply};
 pub use body::Json;
 pub use definition::App;
 pub use deployment::{Deployment, DeploymentId};
 pub use instance::{Instance, InstanceId};
-pub use note::Note;
+pub use event::Note;
 pub use path::PathId;
-pub use services::Services;
+pub use scheduler::Services;
 pub use settings::Settings;
 pub use state::State;
 /// When a definition was accepted: its version.

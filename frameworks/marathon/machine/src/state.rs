@@ -4,8 +4,8 @@
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Version,
-    ask::Confidential,
-    change::ServicePorts,
+    command::Confidential,
+    update::ServicePorts,
     instance::{Failure, Instance},
 };
 use bytes::Bytes;
@@ -17,8 +17,8 @@ use std::{
 };
 use tepui_driver_machine::{
     Timestamp,
-    appetite::Refused,
-    matching::{Demand, Reason, Terms},
+    offer_demand::Refused,
+    offer_matching::{Demand, Reason, Terms},
 };
 
 /// What is stored.

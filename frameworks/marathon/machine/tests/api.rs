@@ -13,11 +13,11 @@ use tepui_marathon_machine::{
     Ask, Deployment, DeploymentId, Instance, InstanceId, Note, PathId, Refusal, Reply, Settings,
     State, Version,
     api::{self, Client, Handled, Present, Server, events},
-    ask::{Change, Origin},
-    change,
+    command::{Change, Origin},
+    update,
     deployment::{Action, ActionKind, Step},
     instance::{Condition, Goal, Health, Place},
-    note::Event,
+    event::Event,
     state::View,
 };
 
@@ -69,7 +69,7 @@ fn state(app: Value) -> State {
         queue: false,
         origin: Origin::default(),
     };
-    let next = change::next(&state, &settings(), &ask, Version(NOW)).unwrap();
+    let next = update::next(&state, &settings(), &ask, Version(NOW)).unwrap();
     state.apps = next.tree.apps;
     state.groups = next.tree.groups;
     state.version = next.version;
@@ -350,7 +350,7 @@ fn what_cannot_be_read_is_told_apart_from_what_does_not_fit() {
         let answer = match ask(state.clone(), request, &[], Some(&body.to_string())) {
             Handled::Answer(answer) => answer,
             Handled::Ask(asked, then) => {
-                let refused = change::next(&state, &settings(), &asked, Version(NOW + 1));
+                let refused = update::next(&state, &settings(), &asked, Version(NOW + 1));
                 then(Reply::Refused(refused.unwrap_err().why))
             }
             _ => panic!("{request} is not answered"),
@@ -478,16 +478,16 @@ fn pages_are_told_what_is_different() {
     };
     let still = view.state.apps.get("/web").unwrap().clone();
     view.state.apps.insert(PathId::new("/still"), still);
-    let all = read(api::browse::page(&view, Version(1500), false));
+    let all = read(api::ui_stream::page(&view, Version(1500), false));
     assert_eq!(all["apps"].as_array().unwrap().len(), 2);
     assert_eq!((&all["at"], &all["groups"]), (&json!(1.5), &json!(["/"])));
-    assert_eq!(api::browse::change(&view, &view.clone(), Version(0)), None);
+    assert_eq!(api::ui_stream::change(&view, &view.clone(), Version(0)), None);
 
     let before = view.clone();
     let running = instance(&view.state, Condition::Running);
     put(&mut view.state, running);
     view.state.apps.remove(&PathId::new("/still"));
-    let told = read(api::browse::change(&before, &view, Version(2000)).unwrap());
+    let told = read(api::ui_stream::change(&before, &view, Version(2000)).unwrap());
     let row = &told["apps"][0];
     assert_eq!((&row["id"], &row["running"]), (&json!("/web"), &json!(1)));
     assert_eq!(told["apps"].as_array().unwrap().len(), 1);

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, env, panic, time::Duration};
 use support::{Crash, World};
 use tepui_driver_machine::{Input, Scheduler};
 use tepui_marathon_machine::{
-    PathId, ask::Change, instance::Goal, services::capacity, state::View,
+    PathId, command::Change, instance::Goal, scheduler::upgrade_invariants, state::View,
 };
 use tepui_model::{Resources, hash, wire::TaskState};
 
@@ -48,7 +48,7 @@ fn run(seed: u64, steps: usize, is_shown: bool) {
     let mut dice = Dice(seed, 0);
     let mut world = World::new(support::settings());
     world.history.is_kept = is_shown;
-    world.judge = Some(capacity::check);
+    world.judge = Some(upgrade_invariants::check);
     for agent in AGENTS {
         let resources = "cpus:40;mem:40960;disk:40960;ports:[31000-31199]";
         world

@@ -29,8 +29,8 @@ use support::{
 use tepui_driver_machine::{Output, Scheduler};
 use tepui_marathon_machine::{
     Instance, PathId,
-    ask::{Change, Confidential},
-    refusals::Rooms,
+    command::{Change, Confidential},
+    offer_rejections::Rooms,
 };
 use tepui_model::{
     probes::ProbeStatus,

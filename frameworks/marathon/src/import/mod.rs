@@ -11,12 +11,12 @@
 //! - What runs here is never ended, scaled or replaced unasked: to repeat it does no harm.
 //! - Something that cannot be taken keeps nothing else back.
 
-mod found;
+mod source;
 mod plan;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
-use found::{Found, Group, Part, bundles, list, text};
+use source::{Found, Group, Part, bundles, list, text};
 use plan::{Fate, Wishes};
 use serde_json::{Value, json};
 use std::{

@@ -1,6 +1,6 @@
 //! What becomes of each app that is found, and the plan as people read it.
 
-use super::found::App;
+use super::source::App;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Write as _};
 

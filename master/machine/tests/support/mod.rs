@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tepui_master_machine::input::{ConnectionId, Input, RequestId, Transport};
 use tepui_master_machine::output::{Destination, Message, Outgoing, Output, ViewChange};
-use tepui_master_machine::successor::{Adopted, AdoptedScheduler};
+use tepui_master_machine::panic_recovery::{Adopted, AdoptedScheduler};
 use tepui_master_machine::{Config, Machine};
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, OfferId};

@@ -25,7 +25,7 @@ use std::{
 };
 use tepui_server::{
     listener::Stop,
-    opening::{Begun, beginning},
+    protocol_detect::{Begun, beginning},
     reload::{Live, Reload},
 };
 use tepui_tls as tls;

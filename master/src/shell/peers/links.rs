@@ -1,6 +1,6 @@
 //! One stream to each peer, made again whenever it ends.
 
-use super::{Membership, Peers, encode_note, form::greet, lock, note, queue::Item};
+use super::{Membership, Peers, encode_note, bootstrap::greet, lock, note, queue::Item};
 use anyhow::{Result, bail};
 use futures_util::stream;
 use std::{

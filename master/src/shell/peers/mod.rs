@@ -18,9 +18,9 @@
 //!   with, exchange messages.
 
 pub(crate) mod channel;
-pub(crate) mod fetch;
-pub(crate) mod form;
-pub(crate) mod keeper;
+pub(crate) mod snapshot_transfer;
+pub(crate) mod bootstrap;
+pub(crate) mod membership;
 pub(crate) mod links;
 pub(crate) mod queue;
 pub(crate) mod service;
@@ -90,7 +90,7 @@ pub(crate) struct Peers {
     /// What members said of themselves, when they linked.
     pub(crate) heard: Mutex<BTreeMap<NodeId, Member>>,
     /// Tickets that were received.
-    pub(crate) desk: Mutex<fetch::Desk>,
+    pub(crate) desk: Mutex<snapshot_transfer::Desk>,
     /// One admission at a time: ids are drawn from the members as they are.
     pub(crate) admitting: tokio::sync::Mutex<()>,
     /// Entries that others have to get yet, while this master leads.

@@ -3,7 +3,7 @@
 use super::{
     BUSY, Membership, Offer, Peers,
     channel::Connection,
-    fetch, keeper,
+    snapshot_transfer, membership,
     links::{MAX_FRAME, NO_STORE, REMOVED},
     lock, note,
 };
@@ -198,7 +198,7 @@ impl Peer for Service {
         let candidate = request.into_inner().member;
         let candidate =
             candidate.ok_or_else(|| Status::invalid_argument("member: expected who joins"))?;
-        let admission = keeper::admit(&self.0, candidate).await;
+        let admission = membership::admit(&self.0, candidate).await;
         Ok(Response::new(admission.map_err(Status::unavailable)?))
     }
 
@@ -275,9 +275,9 @@ impl Peer for Service {
             self.0.report_rows(from, false).await;
             return Ok(Response::new(Box::pin(stream::empty())));
         }
-        let parts = fetch::parts(&membership.handle, min_index).map_err(Status::unavailable)?;
-        let report = fetch::report(self.0.clone(), from);
-        let frames = fetch::frames(parts, Some(report), ends_stream);
+        let parts = snapshot_transfer::parts(&membership.handle, min_index).map_err(Status::unavailable)?;
+        let report = snapshot_transfer::report(self.0.clone(), from);
+        let frames = snapshot_transfer::frames(parts, Some(report), ends_stream);
         Ok(Response::new(Box::pin(frames)))
     }
 }
@@ -335,7 +335,7 @@ async fn deliver(incoming: &Incoming, messages: Messages) {
     }
     for ticket in messages.tickets {
         // Apart: heartbeats go on while rows come.
-        tokio::spawn(fetch::redeem(peers.clone(), incoming.from, ticket));
+        tokio::spawn(snapshot_transfer::redeem(peers.clone(), incoming.from, ticket));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Days that several jobs share: a company's holidays, a week of maintenance.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
     error::Error,
 };
 use crate::{
-    ask::Ask,
+    command::Ask,
     job::{Dialect, is_name},
     schedule::Days,
 };
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub(super) fn list(call: &Call<'_>) -> Outcome {
     let calendars = call.view().state.calendars.iter();
     let calendars: BTreeMap<&str, &Days> = calendars.map(|(name, it)| (&**name, &**it)).collect();
-    Ok(answer::ok(&calendars).into())
+    Ok(response::ok(&calendars).into())
 }
 
 /// `GET calendars/{name}`: its days.
@@ -25,7 +25,7 @@ pub(super) fn show(call: &Call<'_>) -> Outcome {
     let days = calendars
         .get(&name)
         .ok_or_else(|| Error::invalid(format!("there is no calendar '{name}'")))?;
-    Ok(answer::ok(&**days).into())
+    Ok(response::ok(&**days).into())
 }
 
 /// `PUT calendars/{name}`: jobs with this name among their `excludedCalendars` do not run on the days in the body, such as

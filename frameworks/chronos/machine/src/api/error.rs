@@ -1,7 +1,7 @@
 //! Refusals as Chronos writes them: `{"message", "status"}`, in 2.4 the message alone.
 
-use super::answer::{self, Answer};
-use crate::ask::Refusal;
+use super::response::{self, Answer};
+use crate::command::Refusal;
 use http::StatusCode;
 use serde_json::json;
 
@@ -24,13 +24,13 @@ impl Error {
 
     pub(super) fn answer(self, is_old: bool) -> Answer {
         match self {
-            Error::Said(status, message) if is_old => answer::text(status, message),
+            Error::Said(status, message) if is_old => response::text(status, message),
             Error::Said(status, message) => {
                 let reason = status.canonical_reason().unwrap_or_default();
-                answer::json(status, &json!({ "message": message, "status": reason }))
+                response::json(status, &json!({ "message": message, "status": reason }))
             }
-            Error::Bare(status) => answer::empty(status),
-            Error::NotAllowed(methods) => answer::allow(StatusCode::METHOD_NOT_ALLOWED, &methods),
+            Error::Bare(status) => response::empty(status),
+            Error::NotAllowed(methods) => response::allow(StatusCode::METHOD_NOT_ALLOWED, &methods),
         }
     }
 }

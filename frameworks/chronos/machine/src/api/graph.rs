@@ -1,8 +1,8 @@
 //! `graph`: who runs after whom.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
     jobs::{activity, status},
 };
 use crate::graph::{self, Node};
@@ -21,11 +21,11 @@ fn nodes(call: &Call<'_>) -> Vec<Node> {
 /// `GET graph/csv`
 pub(super) fn csv(call: &Call<'_>) -> Outcome {
     let text = graph::csv(&call.view().state.graph, nodes(call));
-    Ok(answer::text(StatusCode::OK, text).into())
+    Ok(response::text(StatusCode::OK, text).into())
 }
 
 /// `GET graph/dot`
 pub(super) fn dot(call: &Call<'_>) -> Outcome {
     let text = graph::dot(&call.view().state.graph, nodes(call));
-    Ok(answer::text(StatusCode::OK, text).into())
+    Ok(response::text(StatusCode::OK, text).into())
 }

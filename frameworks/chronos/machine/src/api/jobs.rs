@@ -1,13 +1,13 @@
 //! `jobs` and `job`: what is defined, and how it goes.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
     error::Error,
 };
 use crate::{
     Job,
-    ask::{Ask, Orphans, Reply},
+    command::{Ask, Orphans, Reply},
     graph::JobName,
     job::{Shown, Uris},
     runs::Given,
@@ -49,7 +49,7 @@ fn shown<'a>(call: &Call<'_>, job: &'a Job, uris: Uris) -> Shown<'a> {
 pub(super) fn list(call: &Call<'_>) -> Outcome {
     let jobs = call.view().state.jobs.values();
     let jobs: Vec<Shown<'_>> = jobs.map(|it| shown(call, it, Uris::Filled)).collect();
-    Ok(answer::ok(&jobs).into())
+    Ok(response::ok(&jobs).into())
 }
 
 /// `GET jobs/search`: by parts of names and commands, whatever their letter case.
@@ -76,7 +76,7 @@ pub(super) fn search(call: &Call<'_>) -> Outcome {
     let jobs = call.view().state.jobs.values().filter(fits);
     let found = jobs.take(end).skip(start);
     let found: Vec<Shown<'_>> = found.map(|it| shown(call, it, Uris::Stored)).collect();
-    Ok(answer::ok(&found).into())
+    Ok(response::ok(&found).into())
 }
 
 /// `GET jobs/summary`
@@ -93,12 +93,12 @@ pub(super) fn summary(call: &Call<'_>) -> Outcome {
         })
     });
     let jobs: Vec<Value> = jobs.collect();
-    Ok(answer::ok(&json!({ "jobs": jobs })).into())
+    Ok(response::ok(&json!({ "jobs": jobs })).into())
 }
 
 /// `GET job/{name}`
 pub(super) fn show(call: &Call<'_>) -> Outcome {
-    Ok(answer::ok(&shown(call, call.job()?, Uris::Stored)).into())
+    Ok(response::ok(&shown(call, call.job()?, Uris::Stored)).into())
 }
 
 /// `DELETE job/{name}`. With `children=refuse` nothing is done when there are some, with `children=detach`
@@ -132,12 +132,12 @@ pub(super) fn succeed(call: &Call<'_>) -> Outcome {
     let name = call.name();
     call.ask(Ask::Succeed(name.clone()), move |reply| {
         let is_done = reply == Reply::Done;
-        answer::bare_text(format!("marked job {name} as successful: {is_done}"))
+        response::bare_text(format!("marked job {name} as successful: {is_done}"))
     })
 }
 
 /// `GET leader`
 pub(super) fn leader(call: &Call<'_>) -> Outcome {
     let leader = call.present.leader.as_deref().unwrap_or_default();
-    Ok(answer::ok(&json!({ "leader": leader })).into())
+    Ok(response::ok(&json!({ "leader": leader })).into())
 }

@@ -4,25 +4,25 @@
 //! and below `/scheduler` as in 2.4, and hands the request to the file of that noun. What pages ask beside that
 //! is below `/tepui/v1` (`pages`, [`browse`]).
 
-mod answer;
-pub mod browse;
+mod response;
+pub mod ui_stream;
 mod calendars;
-mod call;
-mod define;
+mod request;
+mod create_update;
 mod error;
 mod graph;
 mod jobs;
-mod pages;
+mod ui_handlers;
 mod routes;
 mod runs;
 mod stats;
 mod versions;
 
-pub use answer::Answer;
+pub use response::Answer;
 
-use crate::{Settings, ask::Ask, ask::Reply, state::View};
+use crate::{Settings, command::Ask, command::Reply, state::View};
 use bytes::Bytes;
-use call::{Call, takes};
+use request::{Call, takes};
 use error::Error;
 use http::{Method, StatusCode, header};
 use routes::Route;
@@ -70,19 +70,19 @@ pub fn handle(present: &Present, request: &http::Request<Bytes>) -> Handled {
     let (routes, is_old, below) = match &segments[..] {
         // People are led to the pages for them.
         [] if takes(request.headers(), header::ACCEPT, "text/html") => {
-            return answer::found("/ui/").into();
+            return response::found("/ui/").into();
         }
-        ["ping"] => return answer::pong().into(),
+        ["ping"] => return response::pong().into(),
         ["scheduler", below @ ..] => (routes::CHRONOS, true, below),
         ["v1", "scheduler", below @ ..] => (routes::CHRONOS, false, below),
         ["tepui", "v1", below @ ..] => (routes::PAGES, false, below),
-        _ => return answer::empty(StatusCode::NOT_FOUND).into(),
+        _ => return response::empty(StatusCode::NOT_FOUND).into(),
     };
     let Some((route, names)) = routes::find(routes, below, is_old) else {
-        return answer::empty(StatusCode::NOT_FOUND).into();
+        return response::empty(StatusCode::NOT_FOUND).into();
     };
     if request.method() == Method::OPTIONS {
-        return answer::allow(StatusCode::OK, &route.allowed(is_old)).into();
+        return response::allow(StatusCode::OK, &route.allowed(is_old)).into();
     }
     let query = request.uri().query().unwrap_or_default();
     let call = Call {

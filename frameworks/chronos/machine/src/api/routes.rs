@@ -2,8 +2,8 @@
 
 use super::{
     calendars,
-    call::{Call, Outcome},
-    define, graph, jobs, pages, runs, stats, versions,
+    request::{Call, Outcome},
+    create_update, graph, jobs, ui_handlers, runs, stats, versions,
 };
 
 /// Answers a request.
@@ -60,14 +60,14 @@ const fn deaf(path: &'static str, methods: &'static [Way]) -> Route {
 
 /// Below `/tepui/v1`.
 pub(super) const PAGES: &[Route] = &[
-    route("coming/{name}", &[way("GET", pages::coming)]),
-    route("timeline", &[way("GET", pages::timeline)]),
-    route("preview", &[way("POST", pages::preview)]),
-    route("job", &[way("POST", pages::create)]),
-    route("job/{name}", &[way("PUT", pages::replace)]),
+    route("coming/{name}", &[way("GET", ui_handlers::coming)]),
+    route("timeline", &[way("GET", ui_handlers::timeline)]),
+    route("preview", &[way("POST", ui_handlers::preview)]),
+    route("job", &[way("POST", ui_handlers::create)]),
+    route("job/{name}", &[way("PUT", ui_handlers::replace)]),
     route(
         "disabled/{name}",
-        &[way("PUT", pages::disable), way("DELETE", pages::enable)],
+        &[way("PUT", ui_handlers::disable), way("DELETE", ui_handlers::enable)],
     ),
 ];
 
@@ -77,18 +77,18 @@ pub(super) const CHRONOS: &[Route] = &[
     route(
         "iso8601",
         &[
-            way("POST", define::scheduled),
-            old("PUT", define::scheduled),
+            way("POST", create_update::scheduled),
+            old("PUT", create_update::scheduled),
         ],
     ),
     Route {
         kind: Kind::Lenient,
         ..route(
             "dependency",
-            &[way("POST", define::dependent), old("PUT", define::replaced)],
+            &[way("POST", create_update::dependent), old("PUT", create_update::replaced)],
         )
     },
-    route("preview", &[way("POST", define::preview)]),
+    route("preview", &[way("POST", create_update::preview)]),
     route("calendars", &[way("GET", calendars::list)]),
     route(
         "calendars/{name}",

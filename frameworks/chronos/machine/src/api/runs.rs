@@ -1,21 +1,21 @@
 //! What was run, what runs and what waits; and what can be done about it.
 
 use super::{
-    Present, answer,
-    browse::word,
-    call::{Call, Outcome},
+    Present, response,
+    ui_stream::word,
+    request::{Call, Outcome},
     error::Error,
 };
 use crate::{
-    ask::{Ask, Reply},
+    command::{Ask, Reply},
     graph::JobName,
-    links,
+    urls,
     runs::{Cause, Due, Given, Run, RunId, State},
     state::View,
 };
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use tepui_driver_machine::{Timestamp, room};
+use tepui_driver_machine::{Timestamp, storage_quota};
 
 /// `GET job/{name}/runs`: those that are remembered, the latest first, and why each one waits. One for which there is no
 /// room yet is shown, too; it gets its id when there is.
@@ -35,13 +35,13 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
         };
         let run = Run::new(id, Cause::Schedule(Due::at(at)), None);
         let mut value = shown(&run);
-        value["waitsFor"] = json!({ "kind": "role", "reason": room::FULL });
+        value["waitsFor"] = json!({ "kind": "role", "reason": storage_quota::FULL });
         value
     });
     let runs = view.state.runs_of(&name).rev();
     let runs = runs.map(|it| shown(it));
     let runs: Vec<Value> = held.into_iter().chain(runs).collect();
-    Ok(answer::ok(&runs).into())
+    Ok(response::ok(&runs).into())
 }
 
 fn shown(view: &View, job: &JobName, run: &Run) -> Value {
@@ -79,10 +79,10 @@ fn link(value: &mut Value, run: &Run, present: &Present) {
     let Some(framework) = framework.filter(|_| run.has_begun()) else {
         return;
     };
-    value["page"] = links::page(url, &run.id).into();
+    value["page"] = urls::page(url, &run.id).into();
     for (number, attempt) in run.attempts.iter().enumerate() {
         for name in ["stdout", "stderr"] {
-            value["attempts"][number][name] = links::file(url, framework, attempt, name).into();
+            value["attempts"][number][name] = urls::file(url, framework, attempt, name).into();
         }
     }
 }
@@ -120,8 +120,8 @@ pub(super) fn create(call: &Call<'_>) -> Outcome {
         false => call.json()?,
     };
     call.ask(Ask::Start(call.name(), given), |reply| match reply {
-        Reply::Waits(run) => answer::json(StatusCode::CREATED, &json!({ "run": run })),
-        _ => answer::done(),
+        Reply::Waits(run) => response::json(StatusCode::CREATED, &json!({ "run": run })),
+        _ => response::done(),
     })
 }
 

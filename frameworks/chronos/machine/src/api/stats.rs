@@ -1,8 +1,8 @@
 //! `job/stat` and `stats`: how long runs take. A time is from when a run was due to its end.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
 };
 use crate::{
     graph::JobName,
@@ -46,7 +46,7 @@ pub(super) fn of_job(call: &Call<'_>) -> Outcome {
     let history = history.map(|(run, attempt)| task(run, attempt, job.data_processing));
     let history: Vec<Value> = history.collect();
     let stat = json!({ "histogram": histogram, "taskStatHistory": history });
-    Ok(answer::ok(&stat).into())
+    Ok(response::ok(&stat).into())
 }
 
 /// Every task, the latest first.
@@ -119,7 +119,7 @@ pub(super) fn of_all(call: &Call<'_>) -> Outcome {
     times.sort_by(|(_, a), (_, b)| b.partial_cmp(a).unwrap_or(Ordering::Equal));
     let times = times.into_iter();
     let times = times.map(|(name, time)| json!({ "jobNameLabel": name, "time": time }));
-    Ok(answer::ok(&times.collect::<Vec<Value>>()).into())
+    Ok(response::ok(&times.collect::<Vec<Value>>()).into())
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! What a job was before somebody changed it, what is different, and the way back.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
     error::Error,
 };
 use crate::{
     Job,
-    ask::Ask,
+    command::Ask,
     job::{Dialect, Shown, Uris},
 };
 use serde_json::{Map, Value, json};
@@ -41,7 +41,7 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
         version
     });
     let versions: Vec<Value> = versions.collect();
-    Ok(answer::ok(&versions).into())
+    Ok(response::ok(&versions).into())
 }
 
 /// Fields that are not the same, with what they were and are; `null`: the field is not there.
@@ -86,7 +86,7 @@ pub(super) fn show(call: &Call<'_>) -> Outcome {
             id.job, id.at.0
         ))
     })?;
-    Ok(answer::ok(&fields(job)).into())
+    Ok(response::ok(&fields(job)).into())
 }
 
 /// `PUT job/{name}/versions/{version}`: the job is that again from now on.

@@ -4,9 +4,9 @@
 //! parent has succeeded since. A parent need not be there: a job can be posted before those that it
 //! waits for. There is never a circle, also not through parents that are still to come.
 
-mod text;
+mod export;
 
-pub use text::{Node, csv, dot};
+pub use export::{Node, csv, dot};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -11,18 +11,18 @@
 
 mod constraint;
 mod container;
-mod problem;
-mod read;
-mod shown;
+mod validation_error;
+mod parse;
+mod serialize;
 
 pub use constraint::{Constraint, Operator};
 pub use container::{
     Container, Engine, External, Network, NetworkInfo, Pair, PortMapping, Protocol, Volume,
     VolumeMode,
 };
-pub use problem::{Invalid, Problem};
-pub use read::{Defaults, Dialect, Door, Reading, Terms, is_name, name, parse, read};
-pub use shown::{Shown, Uris};
+pub use validation_error::{Invalid, Problem};
+pub use parse::{Defaults, Dialect, Door, Reading, Terms, is_name, name, parse, read};
+pub use serialize::{Shown, Uris};
 
 use crate::{
     Schedule,

@@ -2,9 +2,9 @@
 
 mod command;
 mod container;
-mod id;
+mod task_id;
 
-pub(crate) use id::{is_task_id, task_id};
+pub(crate) use task_id::{is_task_id, task_id};
 
 use crate::{
     Job, Settings,
@@ -13,7 +13,7 @@ use crate::{
 use tepui_driver_machine::{
     Timestamp,
     constraint::Constraint,
-    matching::{Demand, Port, Room},
+    offer_matching::{Demand, Port, Room},
 };
 use tepui_model::{
     Role, Scalar,

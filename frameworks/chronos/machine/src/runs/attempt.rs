@@ -2,7 +2,7 @@
 
 use super::output;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-use tepui_driver_machine::{Timestamp, fate::Fate};
+use tepui_driver_machine::{Timestamp, task_outcome::Fate};
 use tepui_model::wire::{TaskState, TaskStatus};
 
 /// Characters of a message that are remembered.

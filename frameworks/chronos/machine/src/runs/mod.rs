@@ -17,18 +17,18 @@
 //! one is over, or has been out of reach for too long.
 
 mod attempt;
-mod given;
+mod overrides;
 mod id;
-mod next;
+mod retry;
 mod output;
-mod times;
+mod duration_stats;
 
 pub use attempt::Attempt;
-pub use given::Given;
+pub use overrides::Given;
 pub use id::RunId;
-pub use next::Rules;
+pub use retry::Rules;
 pub use output::LAST_LINES;
-pub use times::Times;
+pub use duration_stats::Times;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

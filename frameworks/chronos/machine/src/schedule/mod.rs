@@ -8,31 +8,31 @@
 //! now ──▶ turn ──▶ a due time to run for, and those that are skipped, with the reason
 //! ```
 
-mod ahead;
-mod clock;
+mod clock_skew;
+mod iso8601;
 mod cron;
-mod days;
-mod invalid;
+mod exclusions;
+mod error;
 mod misfire;
 mod period;
-mod repetition;
+mod repeating_interval;
 mod stored;
 mod zone;
 
-pub use ahead::SKEW;
-pub use days::{Calendars, Days};
-pub use invalid::Invalid;
+pub use clock_skew::SKEW;
+pub use exclusions::{Calendars, Days};
+pub use error::Invalid;
 pub use misfire::{Misfire, Policy, Reason, Skipped, Turn};
 pub use zone::Zone;
 
-use clock::Written;
+use iso8601::Written;
 use cron::Cron;
 use jiff::{
     civil::{Date, DateTime, Time},
     tz::Offset,
 };
 use period::Period;
-use repetition::Repetition;
+use repeating_interval::Repetition;
 use std::{iter, time::Duration};
 use tepui_driver_machine::Timestamp;
 

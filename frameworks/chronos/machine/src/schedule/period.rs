@@ -1,6 +1,6 @@
 //! Periods in ISO 8601: calendar steps, and hours that are hours.
 
-use super::{Invalid, clock::thousandths};
+use super::{Invalid, iso8601::thousandths};
 
 /// From one repetition to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

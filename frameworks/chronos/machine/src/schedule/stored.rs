@@ -1,7 +1,7 @@
 //! A schedule as it is stored.
 
 use super::{
-    Days, Invalid, Schedule, Timing, cron::Cron, period::Period, repetition::Repetition, zone::Zone,
+    Days, Invalid, Schedule, Timing, cron::Cron, period::Period, repeating_interval::Repetition, zone::Zone,
 };
 use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};

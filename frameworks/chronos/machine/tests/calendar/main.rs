@@ -1,7 +1,7 @@
 //! Due times by the calendar, and what becomes of them whatever the clock does.
 
 mod dates;
-mod turns;
+mod due_times;
 
 use tepui_chronos_machine::Schedule;
 use tepui_driver_machine::Timestamp;

@@ -1,5 +1,5 @@
 //! Definitions from a client's request to what clients read.
 
-mod own;
+mod extensions;
 mod recorded;
-mod world;
+mod harness;

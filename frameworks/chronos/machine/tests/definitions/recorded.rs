@@ -3,7 +3,7 @@
 //! `golden/*.jsonl` are recordings: a line names a scenario, and the lines below it are its requests in
 //! order, each with its body as it was sent, the status, and what was answered.
 
-use crate::world::{World, shown};
+use crate::harness::{World, shown};
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Write as _;

@@ -14,12 +14,12 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use tepui_chronos_machine::{
     Job, Jobs, Settings,
     api::{self, Handled, Present},
-    ask::{Ask, Reply},
+    command::{Ask, Reply},
     graph::JobName,
     runs::Run,
 };
 use tepui_driver_machine::{
-    Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write, fate::Fate,
+    Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write, task_outcome::Fate,
 };
 use tepui_model::{
     time::Instant,

@@ -3,15 +3,15 @@
 //! A [`Constraint`] is what a client says. [`Spread`] is where the instances of one definition are, and
 //! says where the next one may be.
 
-mod agent;
-mod evening;
+mod agent_fields;
+mod rebalance;
 mod pattern;
-mod spread;
+mod tracker;
 
-pub use agent::Agent;
-pub use evening::most_crowded;
+pub use agent_fields::Agent;
+pub use rebalance::most_crowded;
 pub use pattern::{Pattern, Unreadable};
-pub use spread::Spread;
+pub use tracker::Spread;
 
 use std::{fmt, str::FromStr};
 

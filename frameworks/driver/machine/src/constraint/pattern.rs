@@ -9,8 +9,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 use tepui_model::{
-    expression,
-    text::{MAX_NAME, cut},
+    bounded_regex,
+    truncate::{MAX_NAME, cut},
 };
 
 /// Bytes that one compiled expression may take.
@@ -72,7 +72,7 @@ impl Pattern {
     /// # Errors
     /// It is too long, or repeats too much.
     pub fn admit(expression: &str) -> Result<(), Unreadable> {
-        expression::admit(expression).map_err(|fault| Unreadable {
+        bounded_regex::admit(expression).map_err(|fault| Unreadable {
             expression: cut(expression, MAX_NAME).into_owned(),
             fault,
         })

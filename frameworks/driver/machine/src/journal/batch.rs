@@ -1,7 +1,7 @@
 //! Steps that are stored together.
 
 use super::{Said, redo};
-use crate::{Output, Row, Scheduler, Write, room::COMMIT};
+use crate::{Output, Row, Scheduler, Write, storage_quota::COMMIT};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -20,12 +20,12 @@
 mod batch;
 mod redo;
 
-use crate::{BadRow, Input, Moment, Output, Row, Scheduler, Ticket, Unfit, Write, room::fit};
+use crate::{BadRow, Input, Moment, Output, Row, Scheduler, Ticket, Unfit, Write, storage_quota::fit};
 use batch::Batch;
 pub(crate) use batch::parts;
 use std::{collections::VecDeque, time::Duration};
 use tepui_model::{
-    text::{MAX_MESSAGE, cut},
+    truncate::{MAX_MESSAGE, cut},
     time::Instant,
     wire::{TaskState, scheduler::Call},
 };

@@ -1,17 +1,17 @@
 //! `/v2/apps`: definitions, with what runs of them.
 
 use super::{
-    answer::{self, Answer, Each, Under},
-    call::{Call, Outcome, deployed},
+    response::{self, Answer, Each, Under},
+    request::{Call, Outcome, deployed},
     embed::Embed,
     error::Error,
     groups::now,
     selector::Selection,
-    shown::{self, Apps},
+    serialize::{self, Apps},
 };
 use crate::{
     Json, PathId,
-    ask::{Change, Reply},
+    command::{Change, Reply},
 };
 use http::{StatusCode, header};
 
@@ -23,7 +23,7 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
         let selected = state.apps.values().filter(|it| selection.takes(it));
         selected.map(|it| shown.info(it))
     };
-    Ok(answer::ok(&Under("apps", Each(apps))).into())
+    Ok(response::ok(&Under("apps", Each(apps))).into())
 }
 
 /// One app; with `*` at the end all that are in a group, at any depth.
@@ -34,10 +34,10 @@ pub(super) fn show(call: &Call<'_>) -> Outcome {
         known_group(call, &group)?;
         let tree = now(state);
         let apps = || tree.apps_within(&group).map(|it| shown.info(it));
-        return Ok(answer::ok(&Under("*", Each(apps))).into());
+        return Ok(response::ok(&Under("*", Each(apps))).into());
     }
     let app = call.app()?;
-    Ok(answer::ok(&Under("app", shown.info(app))).into())
+    Ok(response::ok(&Under("app", shown.info(app))).into())
 }
 
 /// The group of a path like `/shop/*`.
@@ -64,15 +64,15 @@ pub(super) fn create(call: &Call<'_>) -> Outcome {
         else {
             return deployed(reply);
         };
-        let created = answer::json(StatusCode::CREATED, &shown::created(&app, id));
-        at(answer::named(created, id), &base, &app.id)
+        let created = response::json(StatusCode::CREATED, &serialize::created(&app, id));
+        at(response::named(created, id), &base, &app.id)
     })
 }
 
 /// With the place of what was made. `base` is the place of the root.
 pub(super) fn at(answer: Answer, base: &str, id: &PathId) -> Answer {
     let place = format!("{}{id}", base.trim_end_matches('/'));
-    answer::with(answer, header::LOCATION, &place)
+    response::with(answer, header::LOCATION, &place)
 }
 
 pub(super) fn update(call: &Call<'_>) -> Outcome {
@@ -98,7 +98,7 @@ fn change_one(call: &Call<'_>, partial: bool, create: bool) -> Outcome {
             created: true,
             ..
         } => {
-            let answer = answer::deployment(StatusCode::CREATED, id, version);
+            let answer = response::deployment(StatusCode::CREATED, id, version);
             at(answer, &base, &path)
         }
         reply => deployed(reply),

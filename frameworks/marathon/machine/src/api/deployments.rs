@@ -1,14 +1,14 @@
 //! `/v2/deployments`: changes on their way.
 
 use super::{
-    answer::{self, Answer, Each, Text, Under},
-    call::{Call, Outcome, deployed},
+    response::{self, Answer, Each, Text, Under},
+    request::{Call, Outcome, deployed},
     error::Error,
-    shown::{Readiness, instances, readiness},
+    serialize::{Readiness, instances, readiness},
 };
 use crate::{
     Deployment, DeploymentId, PathId, State, Version,
-    ask::{Change, Reply},
+    command::{Change, Reply},
     deployment::{Action, ActionKind, Step},
 };
 use http::StatusCode;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 pub(super) fn list(call: &Call<'_>) -> Outcome {
     let state = &call.view.state;
     let deployments = || state.deployments.values().map(|it| Info::new(state, it));
-    Ok(answer::ok(&Each(deployments)).into())
+    Ok(response::ok(&Each(deployments)).into())
 }
 
 /// Goes back to what was before; with `force` it only stops where it is.
@@ -31,13 +31,13 @@ pub(super) fn cancel(call: &Call<'_>) -> Outcome {
     };
     call.ask(Change::Cancel(*id), |reply| match reply {
         Reply::Deploys { .. } => deployed(reply),
-        _ => answer::empty(StatusCode::ACCEPTED),
+        _ => response::empty(StatusCode::ACCEPTED),
     })
 }
 
 /// What a dry run answers.
 pub(super) fn plan(steps: &[Step]) -> Answer {
-    answer::ok(&Under("steps", steps))
+    response::ok(&Under("steps", steps))
 }
 
 /// A deployment as lists show it.

@@ -1,6 +1,6 @@
 //! What a list shows beside definitions: `embed` of the query.
 
-use super::call::Call;
+use super::request::Call;
 
 /// What is added to each app.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 //! Clients read the status and the paths of fields. Whether there are `details` follows the
 //! original: what is looked up and is not there has empty ones, what a change fails for has none.
 
-use super::answer::{self, Answer};
-use crate::ask::{INVALID, LOCKED, Problem, Refusal, UNREAD};
+use super::response::{self, Answer};
+use crate::command::{INVALID, LOCKED, Problem, Refusal, UNREAD};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -112,6 +112,6 @@ impl From<Refusal> for Error {
 
 impl From<Error> for Answer {
     fn from(error: Error) -> Answer {
-        answer::json(error.status, &error.body)
+        response::json(error.status, &error.body)
     }
 }

@@ -5,14 +5,14 @@
 //! one that it has seen (`Last-Event-ID`).
 
 use super::{
-    answer::{Text, Under},
-    call::Call,
+    response::{Text, Under},
+    request::Call,
     groups::{self, Branches, GroupInfo, Parts},
-    shown::{Address, TaskId},
+    serialize::{Address, TaskId},
 };
 use crate::{
     Deployment, DeploymentId, Instance, InstanceId, Note, PathId, State, Version,
-    definition::HealthCheck, deployment::Step, instance::Condition, note::Event,
+    definition::HealthCheck, deployment::Step, instance::Condition, event::Event,
 };
 use serde::Serialize;
 use serde_json::Value;

@@ -1,16 +1,16 @@
 //! `/v2/groups`: the tree of apps.
 
 use super::{
-    answer::{self, Each},
+    response::{self, Each},
     apps::{at, known_group},
-    call::{Call, Outcome, deployed},
+    request::{Call, Outcome, deployed},
     embed::Embed,
     error::Error,
-    shown::Apps,
+    serialize::Apps,
 };
 use crate::{
     App, Json, PathId, State, Version,
-    ask::{Change, Reply},
+    command::{Change, Reply},
     path,
     state::Tree,
 };
@@ -47,7 +47,7 @@ fn group(call: &Call<'_>) -> Outcome {
     let shown = Apps::new(state, Embed::of_group(call), call.now);
     let tree = now(state);
     let branches = Branches::new(&tree, state.version, Parts::of(call));
-    Ok(answer::ok(&branches.group(&call.id, &|app| shown.info(app))).into())
+    Ok(response::ok(&branches.group(&call.id, &|app| shown.info(app))).into())
 }
 
 /// All apps in a group; none where there is no group.
@@ -56,7 +56,7 @@ fn apps(call: &Call<'_>, group: &PathId) -> Outcome {
     let shown = Apps::new(state, Embed::of_group(call), call.now);
     let tree = now(state);
     let apps = || tree.apps_within(group).map(|it| shown.info(it));
-    Ok(answer::ok(&Each(apps)).into())
+    Ok(response::ok(&Each(apps)).into())
 }
 
 /// Versions of the root in which there was this group.
@@ -71,7 +71,7 @@ fn versions(call: &Call<'_>, group: &PathId) -> Outcome {
         }
         is_there.then_some(version)
     });
-    Ok(answer::ok(&versions.collect::<Vec<_>>()).into())
+    Ok(response::ok(&versions.collect::<Vec<_>>()).into())
 }
 
 /// A group as it was.
@@ -88,7 +88,7 @@ fn former(call: &Call<'_>, group: &PathId, version: &str) -> Outcome {
         return Err(absent());
     }
     let branches = Branches::new(&tree, version, Parts::of(call));
-    Ok(answer::ok(&branches.group(group, &|app| app)).into())
+    Ok(response::ok(&branches.group(group, &|app| app)).into())
 }
 
 /// What `embed` wants of groups.
@@ -203,7 +203,7 @@ pub(super) fn create(call: &Call<'_>) -> Outcome {
         Change::CreateGroup(call.id.clone(), body),
         move |reply| match reply {
             Reply::Deploys { id, version, .. } => {
-                let answer = answer::deployment(StatusCode::CREATED, id, version);
+                let answer = response::deployment(StatusCode::CREATED, id, version);
                 at(answer, &base, &path)
             }
             reply => deployed(reply),
@@ -231,7 +231,7 @@ pub(super) fn patch(call: &Call<'_>) -> Outcome {
         known_group(call, &call.id)?;
     }
     call.ask(Change::PatchGroup(call.id.clone(), body), |_| {
-        answer::empty(StatusCode::OK)
+        response::empty(StatusCode::OK)
     })
 }
 

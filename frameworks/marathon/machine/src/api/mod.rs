@@ -7,10 +7,10 @@
 //! `apps`, `tasks`, `groups`, `deployments`, `queue` ... `shown` writes apps and tasks the same way
 //! in all of them.
 
-mod answer;
+mod response;
 mod apps;
-pub mod browse;
-mod call;
+pub mod ui_stream;
+mod request;
 mod deployments;
 mod embed;
 mod error;
@@ -23,15 +23,15 @@ mod routes;
 mod secrets;
 mod selector;
 mod server;
-mod shown;
+mod serialize;
 mod tasks;
 mod versions;
 
-pub use answer::Answer;
+pub use response::Answer;
 
 use crate::{Ask, Reply, state::View};
 use bytes::Bytes;
-use call::{Call, takes};
+use request::{Call, takes};
 use error::Error;
 use http::{Method, StatusCode, header};
 use serde_json::Value;
@@ -143,12 +143,12 @@ pub fn handle(
         return Handled::Answer(error.into());
     };
     if request.method() == Method::OPTIONS {
-        let answer = answer::with(
-            answer::empty(StatusCode::OK),
+        let answer = response::with(
+            response::empty(StatusCode::OK),
             header::ALLOW,
             &route.allowed(),
         );
-        return answer::with(answer, header::CONTENT_TYPE, "application/json").into();
+        return response::with(answer, header::CONTENT_TYPE, "application/json").into();
     }
     let query = request.uri().query().unwrap_or_default();
     let call = Call {

@@ -1,9 +1,9 @@
 //! `lastUnusedOffers` of `/v2/queue`: offers as Marathon shows them, and why each was of no use.
 
-use super::answer::Text;
-use crate::refusals::Offered;
+use super::response::Text;
+use crate::offer_rejections::Offered;
 use serde::Serialize;
-use tepui_driver_machine::{Timestamp, matching::Reason};
+use tepui_driver_machine::{Timestamp, offer_matching::Reason};
 use tepui_model::wire::{self, value};
 
 /// An offer that something could not use.

@@ -1,14 +1,14 @@
 //! `/v2/pods`: there are none, since agents do not know groups of tasks yet.
 
 use super::{
-    answer,
-    call::{Call, Outcome},
+    response,
+    request::{Call, Outcome},
     error::Error,
 };
 
 /// Also what is at `/v2/pods::status`.
 pub(super) fn list(_: &Call<'_>) -> Outcome {
-    Ok(answer::ok(&[(); 0]).into())
+    Ok(response::ok(&[(); 0]).into())
 }
 
 pub(super) fn show(call: &Call<'_>) -> Outcome {

@@ -1,20 +1,20 @@
 //! `/v2/queue`: what waits to be launched, and why.
 
 use super::{
-    answer::{self, Each, Text, Under},
-    call::{Call, Outcome},
+    response::{self, Each, Text, Under},
+    request::{Call, Outcome},
     error::Error,
     offers::Unused,
 };
 use crate::{
     App,
-    ask::Change,
-    refusals::{Offered, Rooms},
+    command::Change,
+    offer_rejections::{Offered, Rooms},
     state::{Queued, Statistics},
 };
 use http::StatusCode;
 use serde::Serialize;
-use tepui_driver_machine::{Timestamp, matching::Reason};
+use tepui_driver_machine::{Timestamp, offer_matching::Reason};
 
 /// So often agents are asked for one answer, however much waits and however many agents there are.
 const ASKED: usize = 100_000;
@@ -146,7 +146,7 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
             Item::new(call, it, &refusals, shows_offers)
         })
     };
-    Ok(answer::ok(&Under("queue", Each(items))).into())
+    Ok(response::ok(&Under("queue", Each(items))).into())
 }
 
 /// `/tepui/v1/queue/ID`: the same of one app, with its offers. Nothing is listed when nothing of it waits.
@@ -157,7 +157,7 @@ pub(super) fn show(call: &Call<'_>) -> Outcome {
         let refusals: Vec<_> = rooms.refusals(call.view, it, ASKED).collect();
         Item::new(call, it, &refusals, true)
     });
-    Ok(answer::ok(&Under("queue", Vec::from_iter(item))).into())
+    Ok(response::ok(&Under("queue", Vec::from_iter(item))).into())
 }
 
 /// Failures of before count no more: what waits is launched with the next offer.
@@ -167,7 +167,7 @@ pub(super) fn end_delay(call: &Call<'_>) -> Outcome {
         return Err(Error::absent(what));
     }
     call.ask(Change::EndDelay(call.id.clone()), |_| {
-        answer::empty(StatusCode::NO_CONTENT)
+        response::empty(StatusCode::NO_CONTENT)
     })
 }
 

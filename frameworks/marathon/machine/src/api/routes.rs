@@ -1,7 +1,7 @@
 //! Paths, what may be done there, and who answers.
 
 use super::{
-    apps, call::Call, call::Outcome, deployments, groups, pods, queue, secrets, server, tasks,
+    apps, request::Call, request::Outcome, deployments, groups, pods, queue, secrets, server, tasks,
     versions,
 };
 use crate::PathId;

@@ -3,18 +3,18 @@
 //! Their values go to tasks alone: nobody reads them here.
 
 use super::{
-    answer::{self, Each, Under},
-    call::{Call, Outcome},
+    response::{self, Each, Under},
+    request::{Call, Outcome},
     error::Error,
 };
-use crate::ask::{Change, Confidential};
+use crate::command::{Change, Confidential};
 use bytes::Bytes;
 use http::StatusCode;
 
 /// Their names.
 pub(super) fn list(call: &Call<'_>) -> Outcome {
     let names = || call.view.secrets.keys();
-    Ok(answer::ok(&Under("secrets", Each(names))).into())
+    Ok(response::ok(&Under("secrets", Each(names))).into())
 }
 
 /// The whole body is the value, whatever it is.
@@ -46,6 +46,6 @@ fn name<'a>(call: &'a Call<'_>) -> &'a str {
 
 fn set(call: &Call<'_>, value: Option<Confidential>) -> Outcome {
     call.ask(Change::Secret(name(call).to_owned(), value), |_| {
-        answer::empty(StatusCode::NO_CONTENT)
+        response::empty(StatusCode::NO_CONTENT)
     })
 }

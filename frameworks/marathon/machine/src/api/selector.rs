@@ -1,6 +1,6 @@
 //! Which apps a list shows: `id`, `cmd` and `label` of the query.
 
-use super::{call::Call, error::Error};
+use super::{request::Call, error::Error};
 use crate::App;
 
 /// Labels of a selector, and values of a set: each is looked at for each app.

@@ -1,8 +1,8 @@
 //! What is about the process: who leads, how it was started, how it does. And what there was once.
 
 use super::{
-    Handled, Process, answer,
-    call::{Call, Outcome},
+    Handled, Process, response,
+    request::{Call, Outcome},
     error::Error,
     events::Filter,
 };
@@ -18,8 +18,8 @@ use std::time::Duration;
 /// People are led to the pages for them.
 pub(super) fn front(call: &Call<'_>) -> Outcome {
     Ok(match call.takes("text/html") {
-        true => answer::with(answer::empty(StatusCode::FOUND), header::LOCATION, "/ui/").into(),
-        false => answer::empty(StatusCode::NO_CONTENT).into(),
+        true => response::with(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/").into(),
+        false => response::empty(StatusCode::NO_CONTENT).into(),
     })
 }
 
@@ -33,17 +33,17 @@ pub(super) fn ping(call: &Call<'_>) -> Outcome {
     });
     let is_silent = call.accepted().next().is_none();
     Ok(match named.or(is_silent.then_some("text/plain")) {
-        Some("application/json") => answer::ok("pong").into(),
+        Some("application/json") => response::ok("pong").into(),
         Some(kind) => {
-            let text = answer::text(StatusCode::OK, "pong");
-            answer::with(text, header::CONTENT_TYPE, kind).into()
+            let text = response::text(StatusCode::OK, "pong");
+            response::with(text, header::CONTENT_TYPE, kind).into()
         }
-        None => answer::empty(StatusCode::NO_CONTENT).into(),
+        None => response::empty(StatusCode::NO_CONTENT).into(),
     })
 }
 
 pub(super) fn config(call: &Call<'_>) -> Outcome {
-    Ok(answer::ok(&call.server.flags).into())
+    Ok(response::ok(&call.server.flags).into())
 }
 
 pub(super) fn loggers(_: &Call<'_>) -> Outcome {
@@ -83,7 +83,7 @@ pub(super) fn set_logger(call: &Call<'_>) -> Outcome {
     Ok(Handled::Process(Process::Log {
         level: change.level.to_owned(),
         period: period.map(|it| Duration::from_secs(it.into())),
-        answer: answer::ok(&change),
+        answer: response::ok(&change),
     }))
 }
 
@@ -123,7 +123,7 @@ pub(super) fn info(call: &Call<'_>) -> Outcome {
         config: &'a Value,
     }
     let server = call.server;
-    Ok(answer::ok(&Info {
+    Ok(response::ok(&Info {
         name: "marathon",
         version: super::VERSION,
         buildref: &server.build,
@@ -137,7 +137,7 @@ pub(super) fn info(call: &Call<'_>) -> Outcome {
 
 pub(super) fn leader(call: &Call<'_>) -> Outcome {
     match call.leader {
-        Some(leader) => Ok(answer::ok(&json!({ "leader": leader })).into()),
+        Some(leader) => Ok(response::ok(&json!({ "leader": leader })).into()),
         None => Err(Error::absent("There is no leader")),
     }
 }
@@ -152,13 +152,13 @@ pub(super) fn abdicate(call: &Call<'_>) -> Outcome {
             "what is stored is part of the masters' state: `tepui master backup` saves it",
         ));
     }
-    let answer = answer::ok(&json!({ "message": "Leadership abdicated" }));
+    let answer = response::ok(&json!({ "message": "Leadership abdicated" }));
     Ok(Handled::Process(Process::Abdicate { answer }))
 }
 
 /// There are none.
 pub(super) fn plugins(_: &Call<'_>) -> Outcome {
-    Ok(answer::ok(&json!({ "plugins": [] })).into())
+    Ok(response::ok(&json!({ "plugins": [] })).into())
 }
 
 pub(super) fn artifacts(_: &Call<'_>) -> Outcome {

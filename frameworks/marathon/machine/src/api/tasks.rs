@@ -1,16 +1,16 @@
 //! Tasks: lists of them, and their end.
 
 use super::{
-    answer::{self, Each, Under},
+    response::{self, Each, Under},
     apps::{all_below, known_group},
-    call::{Call, Outcome, deployed},
+    request::{Call, Outcome, deployed},
     error::Error,
     groups::now,
-    shown::{Task, instances, service_ports},
+    serialize::{Task, instances, service_ports},
 };
 use crate::{
     App, Instance, InstanceId, Json, State,
-    ask::{Change, Reply},
+    command::{Change, Reply},
     instance::Condition,
 };
 use http::StatusCode;
@@ -31,7 +31,7 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
                 .filter_map(move |it| Task::new(it, &ports))
         })
     };
-    Ok(answer::ok(&Under("tasks", Each(tasks))).into())
+    Ok(response::ok(&Under("tasks", Each(tasks))).into())
 }
 
 /// Tasks of one app, or of all in a group (`/shop/*`).
@@ -50,7 +50,7 @@ pub(super) fn of_app(call: &Call<'_>) -> Outcome {
         return Ok(text(state, apps).into());
     }
     let tasks: Vec<Task<'_>> = apps.into_iter().flat_map(|it| tasks(state, it)).collect();
-    Ok(answer::ok(&Under("tasks", tasks)).into())
+    Ok(response::ok(&Under("tasks", tasks)).into())
 }
 
 fn tasks<'a>(state: &'a State, app: &'a App) -> Vec<Task<'a>> {
@@ -105,7 +105,7 @@ fn wants_text(call: &Call<'_>) -> Result<bool, Error> {
 
 /// A line for each service port: the app's id with `_` for `/`, the port, and `host:port` of each
 /// running task, with tabs between them.
-fn text<'a>(state: &State, apps: impl IntoIterator<Item = &'a App>) -> answer::Answer {
+fn text<'a>(state: &State, apps: impl IntoIterator<Item = &'a App>) -> response::Answer {
     let mut text = String::new();
     for app in apps {
         let running = || {
@@ -138,7 +138,7 @@ fn text<'a>(state: &State, apps: impl IntoIterator<Item = &'a App>) -> answer::A
             line(port, running().map(place).collect());
         }
     }
-    answer::text(StatusCode::OK, text)
+    response::text(StatusCode::OK, text)
 }
 
 /// The app whose tasks are to end.
@@ -167,7 +167,7 @@ pub(super) fn kill_all(call: &Call<'_>) -> Outcome {
         host.is_none_or(|host| place.is_some_and(|it| &*it.agent.hostname == host))
     });
     kill(call, found.collect(), |tasks| {
-        answer::ok(&Under("tasks", tasks))
+        response::ok(&Under("tasks", tasks))
     })
 }
 
@@ -182,7 +182,7 @@ pub(super) fn kill_one(call: &Call<'_>) -> Outcome {
         return Err(Error::absent(what));
     }
     kill(call, found.into_iter().collect(), |tasks| {
-        answer::ok(&Under("task", tasks.first()))
+        response::ok(&Under("task", tasks.first()))
     })
 }
 
@@ -211,7 +211,7 @@ pub(super) fn kill_these(call: &Call<'_>) -> Outcome {
         .iter()
         .filter_map(|it| instance(&call.view.state, it));
     kill(call, found.collect(), |tasks| {
-        answer::ok(&Under("tasks", tasks))
+        response::ok(&Under("tasks", tasks))
     })
 }
 
@@ -233,7 +233,7 @@ fn manner(call: &Call<'_>) -> Result<(bool, bool), Error> {
 fn kill(
     call: &Call<'_>,
     instances: Vec<&Instance>,
-    show: fn(&[Task<'_>]) -> answer::Answer,
+    show: fn(&[Task<'_>]) -> response::Answer,
 ) -> Outcome {
     let (scale, wipe) = manner(call)?;
     // What waits for an offer has nothing to be ended, but may have something to be given back.

@@ -1,8 +1,8 @@
 //! Former definitions of apps.
 
 use super::{
-    answer::{self, Each, Under},
-    call::{Call, Outcome},
+    response::{self, Each, Under},
+    request::{Call, Outcome},
     error::Error,
 };
 use crate::Version;
@@ -19,14 +19,14 @@ pub(super) fn of_app(call: &Call<'_>) -> Outcome {
     let app = call.app()?;
     let known = call.view.state.history.apps.get(&app.id);
     let versions = || known.into_iter().flat_map(|it| it.keys().rev());
-    Ok(answer::ok(&Under("versions", Each(versions))).into())
+    Ok(response::ok(&Under("versions", Each(versions))).into())
 }
 
 pub(super) fn app(call: &Call<'_>) -> Outcome {
     let version = version(call)?;
     let known = call.view.state.history.apps.get(&call.id);
     match known.and_then(|it| it.get(&version)) {
-        Some(app) => Ok(answer::ok(&**app).into()),
+        Some(app) => Ok(response::ok(&**app).into()),
         None => Err(Error::absent(format!(
             "App '{}' does not exist in version {version}",
             call.id

@@ -8,11 +8,11 @@ use super::{
         CheckDraft, ContainerDraft, DockerDraft, Draft, HealthDraft, HealthWord, VolumeDraft,
         VolumeKindDraft,
     },
-    old::default_mapping,
-    order,
-    problems::refuse,
+    legacy::default_mapping,
+    scala_hash_order,
+    validation_errors::refuse,
 };
-use crate::{PathId, Version, ask::Refusal};
+use crate::{PathId, Version, command::Refusal};
 use std::time::Duration;
 use tepui_driver_machine::constraint::Constraint;
 
@@ -131,15 +131,15 @@ fn networks(given: Option<Vec<Network>>, default: Option<&str>) -> Vec<Network> 
 
 fn dependencies(given: Option<Vec<String>>) -> Vec<PathId> {
     let paths = given.into_iter().flatten().map(|it| PathId::new(&it));
-    order::set(paths.collect(), |it: &PathId| order::text(it.as_str()))
+    scala_hash_order::set(paths.collect(), |it: &PathId| scala_hash_order::text(it.as_str()))
 }
 
 fn constraints(given: Option<Vec<Vec<String>>>) -> Result<Vec<Constraint>, Refusal> {
     let hash = |it: &Vec<String>| {
-        let codes = it.iter().map(|it| order::text(it));
-        order::sequence(&codes.collect::<Vec<_>>())
+        let codes = it.iter().map(|it| scala_hash_order::text(it));
+        scala_hash_order::sequence(&codes.collect::<Vec<_>>())
     };
-    let constraints = order::set(given.unwrap_or_default(), hash);
+    let constraints = scala_hash_order::set(given.unwrap_or_default(), hash);
     let read = constraints.iter().map(|it| Constraint::read(it));
     read.collect::<Result<_, _>>()
         .or_else(|it| refuse("/constraints", it.to_string()))

@@ -3,8 +3,8 @@
 //! A reader is a function from a value to what it means. [`Fields`] puts readers together for an object.
 //! What is `null` was not said, and keys that nobody asks for are ignored, as Marathon does.
 
-use super::{order, problems::MOST_TOLD};
-use crate::{Json, ask::Problem};
+use super::{scala_hash_order, validation_errors::MOST_TOLD};
+use crate::{Json, command::Problem};
 use std::{collections::BTreeMap, fmt::Write as _};
 
 /// What a value means, or everything that is wrong in it.
@@ -55,12 +55,12 @@ impl Fault {
     /// The hash code of its place, as Marathon's JSON library has it.
     fn code(&self) -> u32 {
         let steps = self.place.iter().rev().map(|it| match it {
-            Step::Key(key) => order::product("KeyPathNode", &[order::text(key)]),
+            Step::Key(key) => scala_hash_order::product("KeyPathNode", &[scala_hash_order::text(key)]),
             Step::Index(index) => {
-                order::product("IdxPathNode", &[u32::try_from(*index).unwrap_or(u32::MAX)])
+                scala_hash_order::product("IdxPathNode", &[u32::try_from(*index).unwrap_or(u32::MAX)])
             }
         });
-        order::product("JsPath", &[order::sequence(&steps.collect::<Vec<_>>())])
+        scala_hash_order::product("JsPath", &[scala_hash_order::sequence(&steps.collect::<Vec<_>>())])
     }
 }
 
@@ -152,7 +152,7 @@ impl<'a> Fields<'a> {
         match faults.is_empty() {
             true => Ok(value),
             // Marathon puts faults of several fields into a table, those of one stay as they are.
-            false if several => Err(order::table(faults, Fault::code)),
+            false if several => Err(scala_hash_order::table(faults, Fault::code)),
             false => Err(faults),
         }
     }

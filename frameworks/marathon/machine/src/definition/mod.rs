@@ -12,21 +12,21 @@
 
 mod app;
 mod build;
-mod check;
+mod validate;
 mod checks;
 mod container;
 mod draft;
 pub(crate) mod json;
-pub(crate) mod make;
+pub(crate) mod pipeline;
 mod network;
-mod old;
-pub(crate) mod order;
-pub(crate) mod problems;
-pub(crate) mod read;
+mod legacy;
+pub(crate) mod scala_hash_order;
+pub(crate) mod validation_errors;
+pub(crate) mod parse;
 pub(crate) mod roles;
 mod strategy;
 mod uri;
-mod write;
+mod serialize;
 
 pub use app::{
     App, Backoff, EnvValue, ExecutorResources, Fetch, Limit, ResourceLimits, SINGLE_INSTANCE,
@@ -42,4 +42,4 @@ pub use container::{
 pub(crate) use draft::Draft;
 pub use network::{Network, NetworkMode, PortDefinition, Protocol};
 pub use strategy::{KillSelection, Unhealthy, Unreachable, Upgrade};
-pub use write::{from_row, to_row};
+pub use serialize::{from_row, to_row};

@@ -9,13 +9,13 @@ pub(crate) use probes::{READINESS, health_index};
 
 use crate::{
     App, Settings,
-    ask::Confidential,
+    command::Confidential,
     definition::{self, Container, Limit, NetworkMode},
 };
 use imbl::OrdMap;
 use ports::Port;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_driver_machine::{call, matching::Demand};
+use tepui_driver_machine::{call, offer_matching::Demand};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},

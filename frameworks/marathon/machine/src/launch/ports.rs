@@ -5,7 +5,7 @@ use crate::{
     definition::{Network, NetworkMode, PortRef, Protocol},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_driver_machine::matching;
+use tepui_driver_machine::offer_matching;
 use tepui_model::hash;
 
 /// A port of an instance that has its place.
@@ -41,8 +41,8 @@ pub(super) fn mode(app: &App) -> NetworkMode {
 }
 
 /// Which ports of a machine an instance needs.
-pub(super) fn demanded(app: &App) -> Vec<matching::Port> {
-    use matching::Port::{Any, Exactly, None as Nothing};
+pub(super) fn demanded(app: &App) -> Vec<offer_matching::Port> {
+    use offer_matching::Port::{Any, Exactly, None as Nothing};
     let mode = mode(app);
     if mode == NetworkMode::Host {
         let definitions = app.port_definitions.iter().flatten();

@@ -1,9 +1,9 @@
 //! Definitions from a client's request to the next root group, without instances and deployments.
 
-mod bounds;
-mod changes;
+mod limits;
+mod updates;
 mod compare;
 mod random;
 mod recorded;
-mod rules;
-mod world;
+mod validation;
+mod harness;

@@ -1,6 +1,6 @@
 //! What holds for any definition that is accepted.
 
-use crate::world::World;
+use crate::harness::World;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 use tepui_marathon_machine::{

@@ -6,7 +6,7 @@
 
 use crate::{
     compare,
-    world::{Answer, World},
+    harness::{Answer, World},
 };
 use serde::Deserialize;
 use serde_json::Value;

@@ -15,7 +15,7 @@ use std::{
 use tepui_driver_machine::{Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write};
 use tepui_marathon_machine::{
     Ask, Note, PathId, Reply, Services, Settings,
-    ask::{Change, Origin},
+    command::{Change, Origin},
     state::View,
 };
 use tepui_model::{probes::ProbeStatus, time::Instant, wire::TaskState};

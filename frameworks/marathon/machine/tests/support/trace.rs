@@ -5,7 +5,7 @@ use regex::{Captures, Regex};
 use std::{collections::BTreeMap, fmt::Write as _};
 use tepui_driver_machine::{Output, Timestamp, Write};
 use tepui_marathon_machine::{
-    Deployment, Note, Reply, ask::Refusal, deployment::Step, note::Event,
+    Deployment, Note, Reply, command::Refusal, deployment::Step, event::Event,
 };
 use tepui_model::{
     Resources,

@@ -1,0 +1,128 @@
+//! Programs and containers that nobody but this process starts: what a machine can do of what agents do.
+
+use crate::baseline_isolated::Sandboxes;
+use anyhow::{Context, Result, bail};
+use bollard::{
+    Docker,
+    models::{ContainerCreateBody, HostConfig},
+    query_parameters::{
+        CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
+        WaitContainerOptions,
+    },
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::{
+    process::{Command, Stdio},
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
+
+/// What is started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A process that ends at once.
+    True,
+    /// A process that sleeps for a second.
+    Sleep,
+    /// A container of this image that ends at once.
+    Docker(String),
+}
+
+impl Kind {
+    /// What a shell is told.
+    pub(crate) fn command(&self) -> &'static str {
+        match self {
+            Kind::True | Kind::Docker(_) => "true",
+            Kind::Sleep => "sleep 1",
+        }
+    }
+}
+
+/// Starts so many, of which at most `alive` run at a time, and waits for their ends.
+pub(crate) async fn run(kind: &Kind, count: u64, alive: u64) -> Result<Duration> {
+    match kind {
+        // More at a time would only wait for a processor.
+        Kind::True => processes(kind.command(), count, alive.min(processors()?)),
+        Kind::Sleep => processes(kind.command(), count, alive),
+        Kind::Docker(image) => containers(image, count, alive).await,
+    }
+}
+
+fn processes(command: &str, count: u64, at_once: u64) -> Result<Duration> {
+    repeat(count, at_once, || {
+        let mut shell = Command::new("/bin/sh");
+        let status = shell.args(["-c", command]).stdin(Stdio::null()).status()?;
+        if !status.success() {
+            bail!("{command:?} ended with {status}");
+        }
+        Ok(())
+    })
+}
+
+/// So many of `true` that are [kept apart](crate::isolated).
+pub(crate) fn isolated(sandboxes: &Sandboxes, count: u64, alive: u64) -> Result<Duration> {
+    // One of them often waits for the kernel to give up a namespace.
+    repeat(count, alive.min(2 * processors()?), || sandboxes.run())
+}
+
+fn processors() -> Result<u64> {
+    Ok(std::thread::available_parallelism()?.get() as u64)
+}
+
+/// Does something so often, on so many threads.
+fn repeat(count: u64, at_once: u64, once: impl Fn() -> Result<()> + Sync) -> Result<Duration> {
+    let next = AtomicU64::new(0);
+    let since = Instant::now();
+    let one_by_one = || -> Result<()> {
+        while next.fetch_add(1, Ordering::Relaxed) < count {
+            once()?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..at_once).map(|_| scope.spawn(one_by_one)).collect();
+        for thread in threads {
+            let joined = thread.join();
+            joined.unwrap_or_else(|_| bail!("a thread that spawns panicked"))?;
+        }
+        anyhow::Ok(())
+    })?;
+    Ok(since.elapsed())
+}
+
+async fn containers(image: &str, count: u64, at_once: u64) -> Result<Duration> {
+    let docker =
+        Docker::connect_with_unix("/var/run/docker.sock", 120, bollard::API_DEFAULT_VERSION)?;
+    let inspected = docker.inspect_image(image).await;
+    inspected.with_context(|| format!("no Docker engine that has the image {image}"))?;
+    let since = Instant::now();
+    stream::iter((0..count).map(Ok))
+        .try_for_each_concurrent(at_once as usize, |number| container(&docker, image, number))
+        .await?;
+    Ok(since.elapsed())
+}
+
+async fn container(docker: &Docker, image: &str, number: u64) -> Result<()> {
+    let name = format!("tepui-bench-{}-{number}", std::process::id());
+    let body = ContainerCreateBody {
+        image: Some(image.to_owned()),
+        cmd: Some(vec!["true".into()]),
+        host_config: Some(HostConfig {
+            network_mode: Some("host".into()),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let options = CreateContainerOptionsBuilder::default().name(&name).build();
+    docker.create_container(Some(options), body).await?;
+    docker
+        .start_container(&name, None::<StartContainerOptions>)
+        .await?;
+    let mut ends = docker.wait_container(&name, None::<WaitContainerOptions>);
+    ends.next()
+        .await
+        .context("the engine does not say how a container ended")??;
+    let force = RemoveContainerOptionsBuilder::default().force(true).build();
+    docker.remove_container(&name, Some(force)).await?;
+    Ok(())
+}

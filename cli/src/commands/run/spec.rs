@@ -1,0 +1,580 @@
+//! What is to run, and what it needs of an agent.
+
+use crate::{exit_code::Kind, sizes, pending_reason::Need};
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use tepui_operator_api::{Api, list};
+use tepui_scheduler_api::{task, v1};
+
+/// Options of `tepui run`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Exit status: that of the task, 128 + N when signal N ended it; of several instances that of the first that \
+did not succeed. Otherwise:
+  2    the command line makes no sense
+  4    no master answers
+  123  the task succeeded, but a part of its output was lost (standard error says how much)
+  124  no agent had room within --patience
+  125  the task could not be run
+  130  Ctrl-C before the task had ended")]
+pub(crate) struct Options {
+    /// Docker image; without one the command runs as a process
+    #[arg(required_unless_present = "command")]
+    pub(super) image: Option<String>,
+    /// Command and arguments, after `--`
+    #[arg(last = true)]
+    pub(super) command: Vec<String>,
+    /// Leave once the task runs, and print its id; it goes on until it ends or is killed
+    #[arg(short, long)]
+    pub(super) detach: bool,
+    /// Run so many of it, named NAME.1, NAME.2 ...; each line of output says whose it is
+    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(super) instances: u16,
+    /// Cores to reserve
+    #[arg(long, default_value_t = 0.1, value_parser = amount)]
+    pub(super) cpus: f64,
+    /// Memory in megabytes, or such as 2G
+    #[arg(short, long, visible_alias = "memory", default_value_t = 64.0, value_parser = memory)]
+    pub(super) mem: f64,
+    /// Publish a port of the container: 8080:80, or 80 for any free port of the agent; with /udp
+    /// for UDP. A process is told its ports as PORT0, PORT1 ...; 0 is any free one; may be repeated
+    #[arg(short = 'p', long = "publish", value_name = "[PORT:]PORT", value_parser = port)]
+    pub(super) ports: Vec<Port>,
+    /// Show a folder of the agent's machine, or a volume of its Docker engine, to the task:
+    /// /data:/data, /data:/data:ro, name:/data; may be repeated
+    #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = volume)]
+    pub(super) volumes: Vec<Volume>,
+    /// Only on an agent with this attribute; may be repeated
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = pair)]
+    pub(super) attributes: Vec<(String, String)>,
+    /// Task id (default: made up)
+    #[arg(long)]
+    pub(super) name: Option<String>,
+    /// Role to take resources from
+    #[arg(long, default_value = "*")]
+    pub(super) role: String,
+    /// User to run as on the agent
+    #[arg(short, long, default_value = "")]
+    pub(super) user: String,
+    /// Environment variable for the task; NAME alone has the value that it has here; may be repeated
+    #[arg(short, long = "env", value_name = "NAME=VALUE")]
+    pub(super) environment: Vec<String>,
+    /// Give up when no offer fits within so many seconds (0: wait for ever)
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    pub(super) patience: u64,
+    /// Nothing is left of a task anyway.
+    #[arg(long, hide = true)]
+    rm: bool,
+    /// Understood, to say that there are none yet.
+    #[arg(short, long, hide = true)]
+    interactive: bool,
+    /// The same.
+    #[arg(short, long, hide = true)]
+    tty: bool,
+}
+
+/// A port of a task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Port {
+    /// Of the agent; any free one when not said.
+    outside: Option<u64>,
+    /// Of the container.
+    inside: u32,
+    protocol: Option<String>,
+}
+
+/// What of the machine a task sees.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Volume {
+    source: String,
+    path: String,
+    is_read_only: bool,
+}
+
+fn amount(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(amount) if amount > 0.0 && amount.is_finite() => Ok(amount),
+        _ => Err("expected a number above 0".to_owned()),
+    }
+}
+
+fn memory(text: &str) -> Result<f64, String> {
+    match sizes::megabytes(text)? {
+        amount if amount > 0.0 && amount.is_finite() => Ok(amount),
+        _ => Err("expected more than 0".to_owned()),
+    }
+}
+
+fn pair(text: &str) -> Result<(String, String), String> {
+    let pair = text
+        .split_once(['=', ':'])
+        .filter(|(name, _)| !name.is_empty());
+    let (name, value) = pair.ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+fn port(text: &str) -> Result<Port, String> {
+    let expected = "expected PORT or HOST_PORT:PORT, and /udp for UDP";
+    let (ports, protocol) = match text.split_once('/') {
+        Some((ports, protocol @ ("tcp" | "udp"))) => (ports, Some(protocol.to_owned())),
+        Some(_) => return Err(expected.to_owned()),
+        None => (text, None),
+    };
+    let number = |text: &str| text.parse::<u16>().map_err(|_| expected.to_owned());
+    let (outside, inside) = match ports.split_once(':') {
+        Some((outside, inside)) => (Some(number(outside)?), number(inside)?),
+        None => (None, number(ports)?),
+    };
+    Ok(Port {
+        outside: outside.filter(|it| *it > 0).map(u64::from),
+        inside: inside.into(),
+        protocol,
+    })
+}
+
+fn volume(text: &str) -> Result<Volume, String> {
+    let expected =
+        || "expected FOLDER:PATH, and :ro behind it for one that is only read".to_owned();
+    let mut parts = text.split(':');
+    let (source, path) = (parts.next(), parts.next());
+    let is_read_only = match (parts.next(), parts.next()) {
+        (None | Some("rw"), None) => false,
+        (Some("ro"), None) => true,
+        _ => return Err(expected()),
+    };
+    let (source, path) = source.zip(path).ok_or_else(expected)?;
+    if source.is_empty() || !path.starts_with('/') {
+        return Err(expected());
+    }
+    // A folder that begins here, as Docker has it.
+    let source = match source.starts_with('.') {
+        true => std::path::absolute(source).map_err(|it| format!("{source}: {it}"))?,
+        false => source.into(),
+    };
+    Ok(Volume {
+        source: source.display().to_string(),
+        path: path.to_owned(),
+        is_read_only,
+    })
+}
+
+impl Options {
+    /// Of the tasks, one for each instance.
+    pub(super) fn ids(&self) -> Vec<String> {
+        let name = self
+            .name
+            .clone()
+            .unwrap_or_else(|| format!("run-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]));
+        match self.instances {
+            1 => vec![name],
+            count => (1..=count).map(|it| format!("{name}.{it}")).collect(),
+        }
+    }
+}
+
+/// What the options say, understood.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    command: v1::CommandInfo,
+    container: Option<v1::ContainerInfo>,
+    cpus: f64,
+    mem: f64,
+    ports: Vec<Port>,
+    attributes: Vec<(String, String)>,
+}
+
+impl Wanted {
+    /// # Errors
+    /// Options that do not go together.
+    pub(super) fn read(options: &Options) -> Result<Wanted> {
+        ensure!(
+            !(options.interactive || options.tty),
+            Kind::Usage.error(
+                "-i, -t: tasks with a terminal come with a later release; without them `tepui run` shows what \
+                 the task writes"
+            )
+        );
+        let is_process = options.image.is_none();
+        let mapped = options.ports.iter().any(|it| it.outside.is_some());
+        ensure!(
+            !(is_process && mapped),
+            Kind::Usage.error(
+                "--publish: a process has no ports of its own to map: expected --publish PORT"
+            )
+        );
+        let named = options.volumes.iter().any(|it| !it.source.starts_with('/'));
+        ensure!(
+            !(is_process && named),
+            Kind::Usage.error("--volume: volumes with names are Docker's: expected /FOLDER:PATH")
+        );
+        let mut ports = options.ports.clone();
+        if is_process {
+            // It listens where it is reached.
+            for port in &mut ports {
+                port.outside = Some(port.inside.into()).filter(|it| *it > 0);
+            }
+        }
+        Ok(Wanted {
+            command: command(options)?,
+            container: container(options),
+            cpus: options.cpus,
+            mem: options.mem,
+            ports,
+            attributes: options.attributes.clone(),
+        })
+    }
+
+    /// For saying why it waits.
+    pub(super) fn need(&self, options: &Options) -> Need {
+        Need {
+            cpus: options.cpus,
+            mem: options.mem,
+            attributes: self.attributes.clone(),
+        }
+    }
+
+    /// Whether a port is asked for that an offer has not: then it matters whether the agent gives it out.
+    pub(super) fn needs_given_out(&self, offer: &v1::Offer) -> bool {
+        let mut ports = self.ports.iter().filter_map(|it| it.outside);
+        ports.any(|it| task::take_port(&offer.resources, Some(it), &[]).is_none())
+    }
+
+    /// Whether one task has room in an offer. A port that the agent gives to tasks must be in it; any other
+    /// is the machine's, and free as far as anybody knows.
+    pub(super) fn fits(&self, offer: &v1::Offer, given_out: &[(u64, u64)]) -> bool {
+        let has = |name, wanted| task::amount(&offer.resources, name) >= wanted;
+        has("cpus", self.cpus)
+            && has("mem", self.mem)
+            && self.attributes.iter().all(|(name, value)| {
+                let mut own = offer.attributes.iter().filter(|it| it.name == *name);
+                own.any(|it| is(it, value))
+            })
+            && self
+                .take_ports(offer)
+                .into_iter()
+                .zip(&self.ports)
+                .all(|(taken, port)| {
+                    let is_given = |it: u64| {
+                        given_out
+                            .iter()
+                            .any(|(first, last)| (*first..=*last).contains(&it))
+                    };
+                    taken.is_some() || port.outside.is_some_and(|it| !is_given(it))
+                })
+    }
+
+    /// What an offer has of the ports.
+    fn take_ports(&self, offer: &v1::Offer) -> Vec<Option<(u64, v1::Resource)>> {
+        let mut taken: Vec<u64> = self.ports.iter().filter_map(|it| it.outside).collect();
+        let ports = self.ports.iter().map(|port| {
+            let one = task::take_port(&offer.resources, port.outside, &taken)?;
+            taken.push(one.0);
+            Some(one)
+        });
+        ports.collect()
+    }
+
+    /// A task for an offer that fits, and its ports: inside, and outside.
+    pub(super) fn task(
+        &self,
+        options: &Options,
+        id: &str,
+        offer: &v1::Offer,
+    ) -> (v1::TaskInfo, Vec<(u32, u64)>) {
+        let mut task = task::task(id, offer, self.cpus, self.mem, self.command.clone());
+        task.container = self.container.clone();
+        if let Some(name) = &options.name {
+            task.name.clone_from(name);
+        }
+        let mut places = Vec::new();
+        let mut variables = Vec::new();
+        let taken = self.take_ports(offer).into_iter();
+        for (index, (port, taken)) in self.ports.iter().zip(taken).enumerate() {
+            let is_ours = taken.is_some();
+            let (outside, resource) = match taken {
+                Some((outside, resource)) => (outside, Some(resource)),
+                None => (port.outside.unwrap_or_default(), None),
+            };
+            task.resources.extend(resource);
+            let docker = task.container.as_mut().and_then(|it| it.docker.as_mut());
+            let inside = match docker {
+                None => {
+                    variables.push(variable(format!("PORT{index}"), outside.to_string()));
+                    u32::try_from(outside).unwrap_or_default()
+                }
+                Some(docker) => {
+                    publish(docker, port, outside, is_ours);
+                    port.inside
+                }
+            };
+            places.push((inside, outside));
+        }
+        if !variables.is_empty() {
+            let all = task.command.get_or_insert_default();
+            all.environment
+                .get_or_insert_default()
+                .variables
+                .extend(variables);
+        }
+        (task, places)
+    }
+}
+
+/// Leads a port of the agent to one of the container.
+fn publish(docker: &mut v1::container_info::DockerInfo, port: &Port, outside: u64, is_ours: bool) {
+    if is_ours {
+        docker
+            .port_mappings
+            .push(v1::container_info::docker_info::PortMapping {
+                host_port: u32::try_from(outside).unwrap_or_default(),
+                container_port: port.inside,
+                protocol: port.protocol.clone(),
+            });
+        return;
+    }
+    let protocol = port.protocol.as_deref().unwrap_or("tcp");
+    docker.parameters.push(v1::Parameter {
+        key: "publish".to_owned(),
+        value: format!("{outside}:{}/{protocol}", port.inside),
+    });
+}
+
+fn variable(name: String, value: String) -> v1::environment::Variable {
+    v1::environment::Variable {
+        name,
+        value: Some(value),
+        ..Default::default()
+    }
+}
+
+fn command(options: &Options) -> Result<v1::CommandInfo> {
+    let mut command = match (&options.image, options.command.as_slice()) {
+        // The image's own command.
+        (Some(_), []) => v1::CommandInfo {
+            shell: Some(false),
+            ..Default::default()
+        },
+        (Some(_), words) => v1::CommandInfo {
+            shell: Some(false),
+            value: words.first().cloned(),
+            // For Docker the value is the first word; arguments follow it.
+            arguments: words[1..].to_vec(),
+            ..Default::default()
+        },
+        (None, words) => task::argv(words),
+    };
+    let mut variables = Vec::new();
+    for said in &options.environment {
+        let (name, value) = crate::env_vars::read(said)?;
+        variables.push(variable(name, value));
+    }
+    if !variables.is_empty() {
+        command.environment = Some(v1::Environment { variables });
+    }
+    Ok(command)
+}
+
+fn container(options: &Options) -> Option<v1::ContainerInfo> {
+    let mut container = match &options.image {
+        Some(image) => task::docker(image),
+        None if options.volumes.is_empty() => return None,
+        None => v1::ContainerInfo {
+            r#type: v1::container_info::Type::Mesos as i32,
+            ..Default::default()
+        },
+    };
+    if let Some(docker) = container
+        .docker
+        .as_mut()
+        .filter(|_| !options.ports.is_empty())
+    {
+        docker.network = Some(v1::container_info::docker_info::Network::Bridge as i32);
+    }
+    let volumes = options.volumes.iter().map(|it| {
+        let mode = match it.is_read_only {
+            true => v1::volume::Mode::Ro,
+            false => v1::volume::Mode::Rw,
+        };
+        let mut volume = v1::Volume {
+            mode: mode as i32,
+            container_path: it.path.clone(),
+            ..Default::default()
+        };
+        if it.source.starts_with('/') {
+            volume.host_path = Some(it.source.clone());
+            return volume;
+        }
+        volume.source = Some(v1::volume::Source {
+            r#type: Some(v1::volume::source::Type::DockerVolume as i32),
+            docker_volume: Some(v1::volume::source::DockerVolume {
+                name: it.source.clone(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        });
+        volume
+    });
+    container.volumes = volumes.collect();
+    Some(container)
+}
+
+/// Whether an attribute has a value, or holds it.
+fn is(attribute: &v1::Attribute, value: &str) -> bool {
+    let number = value.parse::<f64>().ok();
+    let range =
+        |it: &v1::value::Range| number.is_some_and(|n| n >= it.begin as f64 && n <= it.end as f64);
+    attribute.text.as_ref().is_some_and(|it| it.value == value)
+        || attribute
+            .scalar
+            .as_ref()
+            .is_some_and(|it| Some(it.value) == number)
+        || attribute
+            .ranges
+            .as_ref()
+            .is_some_and(|it| it.range.iter().any(range))
+        || attribute
+            .set
+            .as_ref()
+            .is_some_and(|it| it.item.iter().any(|it| it == value))
+}
+
+/// The ports that an agent gives to tasks, whoever has them.
+pub(super) async fn given_out(api: &Api, agent: &str) -> Result<Vec<(u64, u64)>> {
+    let agents = api.master("/slaves", &[("slave_id", agent)]).await?;
+    let ports = list(agents, "slaves")?
+        .into_iter()
+        .next()
+        .unwrap_or_default();
+    Ok(ranges(&ports["resources"]["ports"]))
+}
+
+/// Reads `[31000-31999, 8080-8080]`.
+fn ranges(text: &Value) -> Vec<(u64, u64)> {
+    let text = text.as_str().unwrap_or_default();
+    let ranges = text
+        .trim_matches(['[', ']'])
+        .split(',')
+        .filter_map(|range| {
+            let (first, last) = range.trim().split_once('-')?;
+            Some((first.parse().ok()?, last.parse().ok()?))
+        });
+    ranges.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser as _;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn wanted(line: &str) -> Result<(Options, Wanted)> {
+        let line = Line::try_parse_from(std::iter::once("run").chain(line.split(' ')))?;
+        let wanted = Wanted::read(&line.options)?;
+        Ok((line.options, wanted))
+    }
+
+    fn offer() -> v1::Offer {
+        v1::Offer {
+            resources: vec![
+                task::scalar("cpus", 2.0),
+                task::scalar("mem", 1024.0),
+                task::ports(31000, 31009),
+            ],
+            attributes: vec![v1::Attribute {
+                name: "rack".into(),
+                r#type: v1::value::Type::Text as i32,
+                text: Some(v1::value::Text { value: "b".into() }),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn ports_are_the_agents_own_or_of_the_offer() -> Result<()> {
+        let (options, wanted) = wanted("-p 8080:80 -p 81 -p 31000:53/udp web")?;
+        assert!(wanted.needs_given_out(&offer()));
+        assert!(wanted.fits(&offer(), &[(31000, 31009)]));
+        // Somebody else has it.
+        assert!(!wanted.fits(&offer(), &[(8000, 8999)]));
+        let (task, places) = wanted.task(&options, "a", &offer());
+        assert_eq!(places, [(80, 8080), (81, 31001), (53, 31000)]);
+        let held: Vec<_> = task
+            .resources
+            .iter()
+            .filter(|it| it.name == "ports")
+            .collect();
+        assert_eq!(
+            held,
+            [&task::ports(31001, 31001), &task::ports(31000, 31000)]
+        );
+        let docker = task.container.unwrap().docker.unwrap();
+        assert_eq!(docker.parameters[0].value, "8080:80/tcp");
+        assert_eq!(docker.port_mappings.len(), 2);
+        assert_eq!(docker.port_mappings[1].protocol.as_deref(), Some("udp"));
+        Ok(())
+    }
+
+    #[test]
+    fn processes_are_told_their_ports() -> Result<()> {
+        let (options, wanted) = wanted("-p 0 -p 31000 -- serve")?;
+        let (task, places) = wanted.task(&options, "a", &offer());
+        assert_eq!(places, [(31001, 31001), (31000, 31000)]);
+        let environment = task.command.unwrap().environment.unwrap();
+        let told = environment
+            .variables
+            .iter()
+            .map(|it| (it.name.as_str(), it.value()));
+        assert_eq!(
+            told.collect::<Vec<_>>(),
+            [("PORT0", "31001"), ("PORT1", "31000")]
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn attributes_choose_agents() -> Result<()> {
+        for (line, expected) in [
+            ("--attribute rack=b web", true),
+            ("--attribute rack=c web", false),
+            ("--attribute rack=b --attribute disk=ssd web", false),
+            ("--cpus 3 web", false),
+            ("-m 2G web", false),
+        ] {
+            assert_eq!(wanted(line)?.1.fits(&offer(), &[]), expected, "{line}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn volumes_are_folders_or_docker_s() -> Result<()> {
+        let (_, wanted_) = wanted("-v /data:/in:ro -v cache:/out web")?;
+        let volumes = wanted_.container.unwrap().volumes;
+        assert_eq!(volumes[0].host_path.as_deref(), Some("/data"));
+        assert_eq!(volumes[0].mode, v1::volume::Mode::Ro as i32);
+        let source = volumes[1].source.clone().unwrap();
+        assert_eq!(source.docker_volume.unwrap().name, "cache");
+        for line in [
+            "-v /data web",
+            "-v /a:b web",
+            "-v a:/b -- true",
+            "-p 1:2 -- true",
+            "-p x web",
+        ] {
+            assert!(wanted(line).is_err(), "{line}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn ranges_are_read_as_they_are_written() {
+        let text = Value::from("[31000-31999, 8080-8080]");
+        assert_eq!(ranges(&text), [(31000, 31999), (8080, 8080)]);
+        assert_eq!(ranges(&Value::Null), []);
+    }
+}

@@ -1,0 +1,138 @@
+//! Who the person is to masters and agents that ask for accounts.
+
+use crate::exit_code::Kind;
+use anyhow::{Context as _, Result};
+use clap::builder::TypedValueParser as _;
+use std::path::PathBuf;
+use tepui_scheduler_api::Credentials;
+
+/// What to do when somebody is not admitted.
+pub(crate) const ADVICE: &str = "pass --principal NAME with --secret_file FILE, or set \
+                                 TEPUI_PRINCIPAL with TEPUI_SECRET_FILE or TEPUI_SECRET";
+
+/// Adds the advice to what a master said that asks for an account.
+pub(crate) fn advise(error: anyhow::Error) -> anyhow::Error {
+    use tepui_scheduler_api::Error::Rejected;
+    match error.downcast_ref() {
+        Some(Rejected { status: 401, .. }) => error.context(ADVICE),
+        _ => error,
+    }
+}
+
+/// Options of every command.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Account {
+    /// Name of your account, where masters or agents ask for one
+    #[arg(long, global = true, env = "TEPUI_PRINCIPAL", value_name = "NAME")]
+    pub(crate) principal: Option<String>,
+    /// File with its secret, or with both, as agents take it for --credential: `NAME SECRET`, or
+    /// JSON. The secret itself may also be in TEPUI_SECRET
+    #[arg(
+        long = "secret_file",
+        alias = "secret-file",
+        global = true,
+        env = "TEPUI_SECRET_FILE",
+        value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from),
+        value_name = "FILE"
+    )]
+    secret_file: Option<PathBuf>,
+}
+
+impl Account {
+    /// As if both had been said on a command line.
+    pub(crate) fn new(principal: Option<String>, secret_file: Option<PathBuf>) -> Account {
+        Account {
+            principal,
+            secret_file,
+        }
+    }
+
+    /// Reads the file, if there is one; `secret` is what the environment says.
+    pub(crate) fn credentials(self, secret: Option<String>) -> Result<Option<Credentials>> {
+        let (mut principal, mut secret) = (self.principal, secret);
+        // A variable that is set to nothing says nothing.
+        let file = self.secret_file.filter(|it| !it.as_os_str().is_empty());
+        if let Some(file) = file {
+            let text = std::fs::read_to_string(&file)
+                .with_context(|| format!("--secret_file {}", file.display()))
+                .context(Kind::Usage.with("the secret cannot be read"))?;
+            let json: Option<serde_json::Value> = serde_json::from_str(&text).ok();
+            let field = |name: &str| json.as_ref()?[name].as_str().map(str::to_owned);
+            // A newline at the end is the editor's.
+            let line = text.trim_end_matches(['\r', '\n']);
+            let pair = pair(line, principal.as_deref()).filter(|_| json.is_none());
+            let (name, rest) = pair.unzip();
+            secret = field("secret").or_else(|| Some(rest.unwrap_or(line).to_owned()));
+            principal = principal.or_else(|| field("principal"));
+            principal = principal.or_else(|| name.map(str::to_owned));
+        }
+        let said = |it: &String| !it.is_empty();
+        match (principal.filter(said), secret.filter(said)) {
+            (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
+            (None, None) => Ok(None),
+            (Some(_), None) => {
+                Err(Kind::Usage.error(format!("the account has no secret: {ADVICE}")))
+            }
+            (_, Some(_)) => Err(Kind::Usage.error(format!("the secret has no account: {ADVICE}"))),
+        }
+    }
+}
+
+/// A line `name secret`, unless it is the secret of a principal with another name.
+fn pair<'a>(line: &'a str, principal: Option<&str>) -> Option<(&'a str, &'a str)> {
+    let mut words = line.split_whitespace();
+    let pair = (words.next()?, words.next()?);
+    let is_its = principal.is_none_or(|it| it.is_empty() || it == pair.0);
+    (is_its && words.next().is_none()).then_some(pair)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(principal: Option<&str>, file: Option<&str>, secret: Option<&str>) -> Result<String> {
+        let folder = tempfile::tempdir()?;
+        let path = folder.path().join("secret");
+        if let Some(text) = file {
+            std::fs::write(&path, text)?;
+        }
+        let account = Account {
+            principal: principal.map(str::to_owned),
+            secret_file: file.map(|_| path),
+        };
+        let found = account.credentials(secret.map(str::to_owned))?;
+        Ok(found.map_or(String::new(), |it| {
+            format!("{} {}", it.principal, it.secret)
+        }))
+    }
+
+    #[test]
+    fn secrets_come_from_files_and_the_environment() -> Result<()> {
+        let json = r#"{"principal": "ops", "secret": "s"}"#;
+        for (principal, file, secret, expected) in [
+            (None, None, None, ""),
+            (Some("a"), Some("s 1\n"), None, "a s 1"),
+            (Some("a"), None, Some("s"), "a s"),
+            (Some("a"), Some("file"), Some("environment"), "a file"),
+            (None, Some(json), None, "ops s"),
+            (Some("a"), Some(json), None, "a s"),
+            (None, Some("ops  s\n"), None, "ops s"),
+            (Some("ops"), Some("ops s"), None, "ops s"),
+            (Some("a"), Some("ops s"), None, "a ops s"),
+        ] {
+            assert_eq!(read(principal, file, secret)?, expected);
+        }
+        for (principal, file, secret) in [
+            (Some("a"), None, None),
+            (Some("a"), Some("\n"), None),
+            (None, Some("s"), None),
+            (None, Some(r#"{"secret": "s"}"#), None),
+            (None, None, Some("s")),
+        ] {
+            let error = read(principal, file, secret).unwrap_err();
+            assert_eq!(Kind::of(&error), Some(Kind::Usage));
+            assert!(error.to_string().contains("--secret_file"), "{error}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,43 @@
+//! Files that describe what is to run.
+
+use crate::exit_code::Kind;
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+use std::{io::Read as _, path::Path};
+
+/// Reads JSON or YAML; `-` is standard input.
+pub(crate) fn read(path: &Path) -> Result<Value> {
+    let mut text = String::new();
+    let shown = path.display();
+    match path.to_str() {
+        Some("-") => std::io::stdin().read_to_string(&mut text).map(drop),
+        _ => std::fs::read_to_string(path).map(|it| text = it),
+    }
+    .with_context(|| Kind::Usage.with(format!("--file={shown}")))?;
+    parse(&text).with_context(|| Kind::Usage.with(format!("{shown} is neither JSON nor YAML")))
+}
+
+fn parse(text: &str) -> Result<Value> {
+    match serde_json::from_str(text) {
+        Ok(value) => Ok(value),
+        // What looks like JSON is meant to be some: YAML would complain of something else.
+        Err(error) if text.trim_start().starts_with(['{', '[']) => Err(error.into()),
+        Err(_) => Ok(serde_saphyr::from_str(text)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn files_are_json_or_yaml() {
+        let expected = json!({"id": "/web", "cmd": "sleep 1", "instances": 2, "env": {"A": "1"}});
+        let yaml = "id: /web\ncmd: sleep 1\ninstances: 2\nenv:\n  A: '1'\n";
+        assert_eq!(parse(yaml).unwrap(), expected);
+        assert_eq!(parse(&expected.to_string()).unwrap(), expected);
+        let error = parse("{\"id\": }").unwrap_err().to_string();
+        assert!(error.contains("line 1"), "{error}");
+    }
+}

@@ -1,0 +1,274 @@
+//! Frameworks that go: disconnection, the failover time-out, removal (behaviour
+//! section 2.3). Clocks are in cluster time and advance only while a leader leads.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use tepui_model::id::{AgentId, FrameworkId, TaskId};
+use tepui_model::log;
+use tepui_model::log::operation::Kind;
+use tepui_model::resources::Resources;
+use tepui_model::time::ClusterTime;
+use tepui_model::wire::TaskState;
+use tepui_model::wire::task_status::Reason;
+use tepui_state::{LEAVING, STEPS_VERSION};
+
+use crate::counters::Counter;
+use crate::input::ConnectionId;
+use crate::machine::{Machine, holds_resources};
+use crate::output::{Destination, Status, ViewChange};
+use crate::lifecycle::Fate;
+
+/// So many frameworks without tasks may wait for the end of their time-out, which may be years away.
+const MAX_IDLE: usize = 1000;
+/// Removed in one step because there are more; the next steps go on.
+const BATCH: usize = 100;
+/// Between two steps of the removal of a framework with many tasks.
+const PAUSE: Duration = Duration::from_millis(5);
+
+impl Machine {
+    /// A subscription's stream broke.
+    pub(crate) fn scheduler_disconnected(&mut self, connection: ConnectionId) {
+        if let Some(framework_id) = self.frameworks.of_connection(connection).cloned() {
+            self.disconnect_framework(&framework_id);
+        }
+    }
+
+    /// Offers come back, filters are dropped, the failover clock starts; with a time-out
+    /// of 0 (the default of Mesos) the framework is removed at once.
+    fn disconnect_framework(&mut self, framework_id: &FrameworkId) {
+        if self.frameworks.close(framework_id).is_none() {
+            return;
+        }
+        self.take_back_offers(framework_id);
+        self.take_back_inverse_offers(framework_id);
+        self.allocator.deactivate_framework(framework_id);
+        self.log(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+            framework_id: framework_id.as_str().to_owned(),
+            cluster_time_ns: self.cluster_time(self.now).as_nanos(),
+            wall_time: self.wall.as_secs(),
+        }));
+        self.out.view.push(ViewChange::Framework {
+            framework_id: framework_id.clone(),
+            connected: false,
+            active: false,
+            transport: None,
+            tally: self.frameworks.tally(framework_id).cloned(),
+        });
+        let timeout = self
+            .framework_infos
+            .get(framework_id)
+            .map_or_else(Default::default, |info| info.failover_timeout);
+        if timeout.is_zero() {
+            self.remove_framework(framework_id);
+        } else {
+            self.frameworks
+                .set_failover(framework_id, self.now + timeout);
+            self.note_idle(framework_id);
+        }
+        self.allocation.trigger(self.now);
+    }
+
+    /// To be called when a framework or a task of it has left: one that is away and has no task
+    /// is among those that may become too many. If it left its tasks to the master, it is removed
+    /// at the end of this step.
+    pub(crate) fn note_idle(&mut self, framework_id: &FrameworkId) {
+        if self.frameworks.is_connected(framework_id) || self.frameworks.is_leaving(framework_id) {
+            return;
+        }
+        let row = self.state.framework(framework_id);
+        // A change of leader is not its leaving.
+        let Some(since) = row.and_then(|it| it.disconnected_at_ns) else {
+            return;
+        };
+        if self.state.tasks_of_framework(framework_id).next().is_some() {
+            return;
+        }
+        match self.has_left_tasks(framework_id) {
+            true => self.frameworks.set_failover(framework_id, self.now),
+            false => self.frameworks.set_idle(framework_id, ClusterTime(since)),
+        }
+    }
+
+    /// Frameworks of the last leader that have not come to this one are away, too, once they had
+    /// their time.
+    pub(crate) fn note_left_behind(&mut self) {
+        if self.now < self.born_at + self.config.agent_reregister_timeout {
+            return;
+        }
+        let left: Vec<FrameworkId> = self
+            .frameworks
+            .away()
+            .filter(|id| {
+                let row = self.state.framework(id);
+                row.is_some_and(|it| it.disconnected_at_ns.is_none())
+                    && self.state.tasks_of_framework(id).next().is_none()
+            })
+            .cloned()
+            .collect();
+        for framework_id in left {
+            self.frameworks
+                .set_idle(&framework_id, self.cluster_time_at_birth);
+        }
+    }
+
+    /// Frameworks that did not come back in time; and of those without tasks, should too many be
+    /// away, the ones that left first.
+    pub(crate) fn expire_frameworks(&mut self) {
+        while let Some(framework_id) = self.frameworks.pop_failover(self.now) {
+            if !self.frameworks.is_connected(&framework_id) {
+                self.remove_framework(&framework_id);
+            }
+        }
+        for _ in 0..BATCH {
+            let Some(framework_id) = self.frameworks.pop_idle_beyond(MAX_IDLE) else {
+                break;
+            };
+            // An agent may have brought a task back.
+            if self
+                .state
+                .tasks_of_framework(&framework_id)
+                .next()
+                .is_none()
+            {
+                self.remove_framework(&framework_id);
+            }
+        }
+    }
+
+    /// Removal, by TEARDOWN or time-out: agents shut the framework down, its tasks are
+    /// over (KILLED, FRAMEWORK_REMOVED; nobody is told), its id is refused from now on.
+    pub(crate) fn remove_framework(&mut self, framework_id: &FrameworkId) {
+        if !self.is_live(framework_id) {
+            return;
+        }
+        self.counters.add(Counter::MessagesUnregisterFramework);
+        self.take_back_offers(framework_id);
+        self.take_back_inverse_offers(framework_id);
+        let session = self.frameworks.close(framework_id);
+        self.frameworks.forget(framework_id);
+        self.early.forget_framework(framework_id);
+
+        let tasks = self.state.tasks_of_framework(framework_id);
+        let executors = self.state.executors_of_framework(framework_id);
+        let agents: BTreeSet<&str> = tasks
+            .map(|(_, task)| task.agent_id.as_str())
+            .chain(executors.map(|it| it.agent_id.as_str()))
+            .collect();
+        let agents: Vec<AgentId> = agents.into_iter().map(AgentId::from).collect();
+        for agent_id in &agents {
+            // One that is unreachable is told when it comes back, behind the launches that it has not heard of.
+            let row = self.state.agent(agent_id);
+            let is_away = row.is_some_and(|it| it.state() == log::AgentState::Unreachable);
+            if is_away || self.agents.get(agent_id).is_some() {
+                self.order(
+                    agent_id,
+                    log::command::Kind::ShutdownFramework(log::ShutdownFramework {
+                        framework_id: framework_id.as_str().to_owned(),
+                    }),
+                );
+            }
+        }
+        let budget = self.config.removal_budget;
+        let is_long = self.state.tasks_of_framework(framework_id).nth(budget);
+        // Older releases would take one that is half gone for one that is away.
+        let knows_steps = self.state.cluster_version() >= STEPS_VERSION;
+        match is_long.is_some() && knows_steps {
+            true => self.begin_removal(framework_id),
+            false => self.finish_removal(framework_id),
+        }
+        if let Some(session) = session {
+            self.close(
+                Destination::Scheduler(session.connection),
+                Status::Ok,
+                "the framework was removed",
+            );
+        }
+        self.allocation.trigger(self.now);
+    }
+
+    /// A framework with many tasks goes bit by bit: others are served in between. The next leader knows it by the time
+    /// at which it has left.
+    fn begin_removal(&mut self, framework_id: &FrameworkId) {
+        self.log(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+            framework_id: framework_id.as_str().to_owned(),
+            cluster_time_ns: LEAVING,
+            wall_time: self.wall.as_secs(),
+        }));
+        self.allocator.deactivate_framework(framework_id);
+        self.out.view.push(ViewChange::Framework {
+            framework_id: framework_id.clone(),
+            connected: false,
+            active: false,
+            transport: None,
+            tally: None,
+        });
+        self.frameworks.leave(framework_id, self.now);
+    }
+
+    /// Ends some tasks of a framework that is being removed, as [`Kind::RemoveFramework`] does with the last of them.
+    pub(crate) fn go_on_removing(&mut self) {
+        let Some(framework_id) = self.frameworks.due_leaving(self.now).cloned() else {
+            return;
+        };
+        let tasks = self.state.tasks_of_framework(&framework_id);
+        let budget = self.config.removal_budget;
+        let tasks: Vec<TaskId> = tasks.take(budget + 1).map(|(id, _)| id.clone()).collect();
+        if tasks.len() <= budget {
+            self.frameworks.forget(&framework_id);
+            self.finish_removal(&framework_id);
+            return;
+        }
+        let message = format!("Framework {framework_id} removed");
+        for task_id in &tasks[..budget] {
+            self.decide_task(
+                &framework_id,
+                task_id,
+                TaskState::TaskKilled,
+                Reason::FrameworkRemoved,
+                &message,
+                Fate::Completed,
+            );
+        }
+        self.frameworks.leave(&framework_id, self.now + PAUSE);
+    }
+
+    fn finish_removal(&mut self, framework_id: &FrameworkId) {
+        let mut agents: BTreeSet<AgentId> = BTreeSet::new();
+        // Added up: the allocator is told once for each agent, not for each of its tasks.
+        let mut used: BTreeMap<AgentId, Resources> = BTreeMap::new();
+        for (_, task) in self.state.tasks_of_framework(framework_id) {
+            let agent_id = task.agent_id.clone();
+            if holds_resources(task) {
+                let resources = task.given();
+                used.entry(agent_id.clone()).or_default().add(&resources);
+            }
+            agents.insert(agent_id);
+        }
+        for executor in self.state.executors_of_framework(framework_id) {
+            let agent_id = AgentId::from(executor.agent_id.as_str());
+            let resources = Resources::from_wire(&executor.resources).unwrap_or_default();
+            used.entry(agent_id.clone()).or_default().add(&resources);
+            agents.insert(agent_id);
+        }
+        for (agent_id, resources) in used {
+            self.release(framework_id, &agent_id, &resources);
+        }
+        let operations = self.state.operations_of_framework(framework_id);
+        agents.extend(operations.map(|it| AgentId::from(it.agent_id.as_str())));
+        self.log(Kind::RemoveFramework(log::RemoveFramework {
+            framework_id: framework_id.as_str().to_owned(),
+            wall_time: self.wall.as_secs(),
+        }));
+        self.allocator.remove_framework(framework_id);
+        self.framework_infos.remove(framework_id);
+        self.out
+            .view
+            .push(ViewChange::FrameworkRemoved(framework_id.clone()));
+        // What it had there may have been all that was left.
+        for agent_id in &agents {
+            self.check_drained(agent_id);
+        }
+        self.allocation.trigger(self.now);
+    }
+}

@@ -1,0 +1,396 @@
+//! What makes the root of a Docker container, whom its image chooses, root of its machine.
+//!
+//! Every field of a container is named here, so that a new one does not compile before somebody has
+//! decided about it. What is there counts, whatever another field says about which of them is meant.
+
+use tepui_model::wire::container_info::{DockerInfo, Type};
+use tepui_model::wire::linux_info::IpcMode;
+use tepui_model::wire::r_limit_info::r_limit::Type::{RlmtNice, RlmtRtprio};
+use tepui_model::wire::volume::Source;
+use tepui_model::wire::volume::source::DockerVolume;
+use tepui_model::wire::{
+    CapabilityInfo, ContainerInfo, LinuxInfo, NetworkInfo, RLimitInfo, SeccompInfo, Volume,
+};
+use tepui_model::{truncate, wire};
+
+/// Parameters of a container by which its root gets nothing of the machine, and no more of it than the task was given.
+/// Annotations are not among them: engines hand them on to systemd, which does what some of them say.
+const HARMLESS: [&str; 39] = [
+    "add-host",
+    "cap-drop",
+    "cpu-period",
+    "cpu-quota",
+    "cpu-shares",
+    "cpus",
+    "cpuset-cpus",
+    "cpuset-mems",
+    "dns",
+    "dns-option",
+    "dns-search",
+    "domainname",
+    "entrypoint",
+    "env",
+    "expose",
+    "group-add",
+    "health-cmd",
+    "health-interval",
+    "health-retries",
+    "health-start-interval",
+    "health-start-period",
+    "health-timeout",
+    "hostname",
+    "init",
+    "label",
+    "memory-reservation",
+    "memory-swappiness",
+    "network-alias",
+    "no-healthcheck",
+    "platform",
+    "pull",
+    "read-only",
+    "restart",
+    "shm-size",
+    "stop-signal",
+    "stop-timeout",
+    "ulimit",
+    "user",
+    "workdir",
+];
+
+/// What Docker lets every container do.
+const CAPABILITIES: [&str; 14] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+
+/// What makes whoever is root in the container root of its machine, or puts it before all others there, if anything does. A
+/// process has no root of its own: it is held to its user's rights.
+pub(crate) fn reaches_machine(container: &ContainerInfo) -> Option<String> {
+    let ContainerInfo {
+        r#type: _,
+        volumes,
+        hostname: _,
+        docker,
+        mesos,
+        network_infos,
+        linux_info,
+        rlimit_info,
+        tty_info: _,
+    } = container;
+    if let Some(limit) = rlimit_info.as_ref().and_then(priority) {
+        return Some(limit);
+    }
+    let has_image = mesos.as_ref().is_some_and(|it| it.image.is_some());
+    if container.r#type() != Type::Docker && docker.is_none() && !has_image {
+        // Beside other tasks of its user it reads what they keep from everybody.
+        let shares = linux_info
+            .as_ref()
+            .is_some_and(LinuxInfo::share_pid_namespace);
+        return shares.then(|| "linux_info.share_pid_namespace".to_owned());
+    }
+    docker
+        .as_ref()
+        .and_then(docker_info)
+        .or_else(|| linux_info.as_ref().and_then(linux))
+        .or_else(|| network_infos.iter().find_map(network))
+        .or_else(|| volumes.iter().find_map(volume))
+}
+
+/// A limit that puts a container before everybody else on its machine.
+fn priority(info: &RLimitInfo) -> Option<String> {
+    let mut types = info.rlimits.iter().map(wire::r_limit_info::RLimit::r#type);
+    let limit = types.find(|it| matches!(it, RlmtRtprio | RlmtNice))?;
+    Some(format!("the limit {}", limit.as_str_name()))
+}
+
+#[allow(deprecated)] // `volume_driver`: only with options does a driver mount any folder.
+fn docker_info(docker: &DockerInfo) -> Option<String> {
+    let DockerInfo {
+        image: _,
+        network: _,
+        port_mappings: _,
+        privileged: _,
+        parameters,
+        force_pull_image: _,
+        volume_driver: _,
+    } = docker;
+    if docker.privileged() {
+        return Some("docker.privileged".to_owned());
+    }
+    parameters.iter().find_map(|it| {
+        if !HARMLESS.contains(&it.key.as_str()) {
+            return Some(format!("the parameter '{}'", quoted(&it.key)));
+        }
+        let name = it.value.split('=').next().unwrap_or_default();
+        let is_priority = it.key == "ulimit" && ["rtprio", "nice"].contains(&name);
+        is_priority.then(|| format!("the parameter 'ulimit={}'", quoted(&it.value)))
+    })
+}
+
+#[allow(deprecated)] // `capability_info`: agents take it for `effective_capabilities`.
+fn linux(info: &LinuxInfo) -> Option<String> {
+    let LinuxInfo {
+        capability_info,
+        bounding_capabilities,
+        effective_capabilities,
+        share_pid_namespace: _,
+        seccomp,
+        ipc_mode: _,
+        shm_size: _,
+        share_cgroups: _,
+    } = info;
+    let all = [
+        capability_info,
+        bounding_capabilities,
+        effective_capabilities,
+    ];
+    let mut wanted = all
+        .into_iter()
+        .flatten()
+        .flat_map(CapabilityInfo::capabilities);
+    if let Some(capability) = wanted.find(|it| !CAPABILITIES.contains(&it.as_str_name())) {
+        let name = capability.as_str_name();
+        return Some(format!("the capability {name}"));
+    }
+    if info.share_pid_namespace() {
+        return Some("linux_info.share_pid_namespace".to_owned());
+    }
+    if let Some(SeccompInfo {
+        profile_name,
+        unconfined,
+    }) = seccomp
+        && (profile_name.is_some() || *unconfined == Some(true))
+    {
+        return Some("linux_info.seccomp".to_owned());
+    }
+    let shares = info.ipc_mode() == IpcMode::ShareParent;
+    shares.then(|| "linux_info.ipc_mode SHARE_PARENT".to_owned())
+}
+
+/// Engines take `container:NAME` for the network of somebody else's container.
+fn network(info: &NetworkInfo) -> Option<String> {
+    let NetworkInfo {
+        ip_addresses: _,
+        name,
+        groups: _,
+        labels: _,
+        port_mappings: _,
+    } = info;
+    let name = name.as_ref().filter(|it| it.contains(':'))?;
+    Some(format!("the network '{}'", quoted(name)))
+}
+
+/// A volume that is a folder of the machine, or can be one.
+fn volume(volume: &Volume) -> Option<String> {
+    let Volume {
+        mode: _,
+        container_path: _,
+        host_path,
+        image: _,
+        source,
+    } = volume;
+    let is_folder = |it: &&String| it.starts_with('/');
+    let found = host_path.as_ref().filter(is_folder).or_else(|| {
+        let Source {
+            r#type: _,
+            docker_volume,
+            host_path,
+            sandbox_path: _,
+            secret: _,
+            csi_volume: _,
+        } = source.as_ref()?;
+        let path = host_path.as_ref().map(|it| &it.path);
+        path.filter(is_folder)
+            .or_else(|| docker_volume.as_ref().and_then(folder_of_docker))
+    })?;
+    Some(format!("the volume '{}'", quoted(found)))
+}
+
+fn folder_of_docker(volume: &DockerVolume) -> Option<&String> {
+    let DockerVolume {
+        driver,
+        name,
+        driver_options,
+    } = volume;
+    let is_local = driver
+        .as_ref()
+        .is_none_or(|it| it.is_empty() || it == "local");
+    // Docker's own driver mounts whatever its options name, and others may do so with a path.
+    let names_any = driver_options.as_ref().is_some_and(|it| {
+        let mut values = it.parameter.iter().map(|it| &it.value);
+        is_local || values.any(|it| it.contains('/'))
+    });
+    (name.starts_with('/') || names_any).then_some(name)
+}
+
+fn quoted(value: &str) -> impl std::fmt::Display {
+    truncate::cut(value, truncate::MAX_NAME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_model::wire::{Image, Parameter, capability_info::Capability};
+
+    /// What is wrong about a container of type DOCKER after this change.
+    fn reached(change: impl FnOnce(&mut ContainerInfo, &mut DockerInfo)) -> String {
+        let mut container = ContainerInfo::default();
+        let mut docker = DockerInfo::default();
+        change(&mut container, &mut docker);
+        container.docker = Some(docker);
+        reaches_machine(&container).unwrap_or_default()
+    }
+
+    #[test]
+    fn powers_over_the_machine_are_known() {
+        let parameter = |key: &str, value: &str| {
+            reached(|_, docker| {
+                docker.parameters.push(Parameter {
+                    key: key.to_owned(),
+                    value: value.to_owned(),
+                });
+            })
+        };
+        assert_eq!(reached(|_, _| {}), "");
+        assert_eq!(parameter("env", "x"), "");
+        assert_eq!(parameter("ulimit", "nofile=9:9"), "");
+        assert_eq!(
+            reached(|_, docker| docker.privileged = Some(true)),
+            "docker.privileged"
+        );
+        for (key, value, what) in [
+            ("cap-add", "ALL", "'cap-add'"),
+            ("v", "/:/host", "'v'"),
+            ("annotation", "org.systemd.property.Wants=x", "'annotation'"),
+            ("ulimit", "rtprio=99", "'ulimit=rtprio=99'"),
+            ("ulimit", "nice=40:40", "'ulimit=nice=40:40'"),
+        ] {
+            let told = parameter(key, value);
+            assert!(told.ends_with(what), "{told}");
+        }
+        let of_linux = |info: LinuxInfo| reached(|it, _| it.linux_info = Some(info));
+        let capable = |capability: Capability| {
+            of_linux(LinuxInfo {
+                effective_capabilities: Some(CapabilityInfo {
+                    capabilities: vec![capability as i32],
+                }),
+                ..LinuxInfo::default()
+            })
+        };
+        assert_eq!(capable(Capability::NetRaw), "");
+        assert_eq!(capable(Capability::SysModule), "the capability SYS_MODULE");
+        let unconfined = LinuxInfo {
+            seccomp: Some(SeccompInfo {
+                unconfined: Some(true),
+                profile_name: None,
+            }),
+            ..LinuxInfo::default()
+        };
+        assert_eq!(of_linux(unconfined), "linux_info.seccomp");
+        let shared = LinuxInfo {
+            ipc_mode: Some(IpcMode::ShareParent as i32),
+            ..LinuxInfo::default()
+        };
+        assert_eq!(of_linux(shared), "linux_info.ipc_mode SHARE_PARENT");
+        let neighbour = NetworkInfo {
+            name: Some("container:db".to_owned()),
+            ..NetworkInfo::default()
+        };
+        assert_eq!(
+            reached(|it, _| it.network_infos.push(neighbour)),
+            "the network 'container:db'"
+        );
+    }
+
+    #[test]
+    fn a_volume_can_be_any_folder_of_the_machine() {
+        let reaches = |source: Option<Source>, path: Option<&str>| {
+            let volume = Volume {
+                host_path: path.map(str::to_owned),
+                source,
+                ..Volume::default()
+            };
+            !reached(|it, _| it.volumes.push(volume)).is_empty()
+        };
+        assert!(reaches(None, Some("/")));
+        assert!(!reaches(None, Some("data")));
+        let named = |name: &str, driver: Option<&str>, option: Option<&str>| {
+            let option = option.map(|it| Parameter {
+                key: "option".to_owned(),
+                value: it.to_owned(),
+            });
+            let docker_volume = DockerVolume {
+                name: name.to_owned(),
+                driver: driver.map(str::to_owned),
+                driver_options: option.map(|it| wire::Parameters {
+                    parameter: vec![it],
+                }),
+            };
+            // What nobody means hides nothing.
+            let decoy = wire::volume::source::HostPath {
+                path: "data".to_owned(),
+                ..Default::default()
+            };
+            let source = Source {
+                docker_volume: Some(docker_volume),
+                host_path: Some(decoy),
+                ..Source::default()
+            };
+            reaches(Some(source), None)
+        };
+        assert!(named("/", None, None));
+        assert!(named("/etc", Some("rexray"), None));
+        for driver in [None, Some(""), Some("local")] {
+            assert!(named("data", driver, Some("bind")), "{driver:?}");
+            assert!(!named("data", driver, None), "{driver:?}");
+        }
+        assert!(!named("data", Some("rexray"), Some("100")));
+        assert!(named("data", Some("local-persist"), Some("/etc")));
+    }
+
+    #[test]
+    fn an_image_has_a_root_of_its_own_whoever_runs_it() {
+        let volume = Volume {
+            host_path: Some("/".to_owned()),
+            ..Volume::default()
+        };
+        let of_mesos = |image: Option<Image>| {
+            let container = ContainerInfo {
+                r#type: Type::Mesos as i32,
+                mesos: Some(wire::container_info::MesosInfo { image }),
+                volumes: vec![volume.clone()],
+                ..ContainerInfo::default()
+            };
+            reaches_machine(&container)
+        };
+        assert_eq!(of_mesos(None), None);
+        let reached = of_mesos(Some(Image::default()));
+        assert_eq!(reached.as_deref(), Some("the volume '/'"));
+        // Before all others comes no process either.
+        let limit = wire::r_limit_info::RLimit {
+            r#type: Some(RlmtRtprio as i32),
+            ..Default::default()
+        };
+        let container = ContainerInfo {
+            r#type: Type::Mesos as i32,
+            rlimit_info: Some(RLimitInfo {
+                rlimits: vec![limit],
+            }),
+            ..ContainerInfo::default()
+        };
+        let reached = reaches_machine(&container);
+        assert_eq!(reached.as_deref(), Some("the limit RLMT_RTPRIO"));
+    }
+}

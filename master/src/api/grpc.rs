@@ -1,0 +1,203 @@
+//! The gRPC services: schedulers, operators, agents' links, health, reflection.
+
+use crate::{
+    api::{
+        context::{App, Place},
+        operator, operator_stream,
+        scheduler_grpc::Schedulers,
+        state_service::States,
+    },
+    shell::agent_links::AgentLinks,
+};
+use axum::Router;
+use futures_util::{Stream, StreamExt};
+use http::StatusCode;
+use std::{pin::Pin, sync::Arc};
+use tepui_master_machine::{model::wire, output};
+use tepui_server::{
+    access::Client,
+    auth::Realm,
+    api_error::Failure,
+    proto::{
+        FILE_DESCRIPTOR_SET,
+        tepui::{
+            operator::v1::operator_server::{Operator, OperatorServer},
+            state::v1::state_server::StateServer,
+        },
+    },
+};
+use tonic::{
+    Code, Request, Response, Status,
+    service::{Interceptor, Routes, interceptor::InterceptedService},
+};
+
+/// The largest message taken, as for bodies.
+pub(crate) const MAX_MESSAGE: usize = tepui_server::body::MAX_BODY;
+/// The same for services that ask nobody who he is.
+const ANYBODYS: usize = 4 << 10;
+/// The leader's address in the metadata of a refusal.
+const LEADER: &str = "tepui-leader";
+
+pub(crate) type EventStream<E> = Pin<Box<dyn Stream<Item = Result<E, Status>> + Send>>;
+
+/// A router with every service.
+///
+/// # Errors
+/// When the descriptors that were built in are damaged.
+pub(crate) fn router(app: &Arc<App>) -> anyhow::Result<Router> {
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1()?;
+    let reflection = reflection.max_decoding_message_size(ANYBODYS);
+    let (_, health) = tonic_health::server::health_reporter();
+    let health = health.max_decoding_message_size(ANYBODYS);
+    let operators = OperatorServer::new(Operators(app.clone()))
+        .max_decoding_message_size(MAX_MESSAGE)
+        .max_encoding_message_size(usize::MAX);
+    let states = StateServer::new(States::new(app.clone())).max_decoding_message_size(MAX_MESSAGE);
+    let mut routes = Routes::builder();
+    routes
+        .add_service(admitted(
+            app,
+            Realm::Frameworks,
+            Schedulers::new(app.clone()),
+        ))
+        .add_service(admitted(app, Realm::ReadWrite, operators))
+        .add_service(admitted(app, Realm::Frameworks, states))
+        // Its streams ask by themselves, before their first message.
+        .add_service(AgentLinks::new(app.clone()))
+        .add_service(health)
+        .add_service(reflection);
+    Ok(routes.routes().prepare().into_axum_router())
+}
+
+/// A service that asks who somebody is before it reads a message: strangers fill no memory.
+fn admitted<S>(
+    app: &Arc<App>,
+    realm: Realm,
+    service: S,
+) -> InterceptedService<S, impl Interceptor + Clone + use<S>> {
+    let app = app.clone();
+    InterceptedService::new(service, move |request: Request<()>| {
+        admit(&app, realm, &request).map(|_| request)
+    })
+}
+
+/// Who asks.
+pub(crate) fn admit<T>(app: &App, realm: Realm, request: &Request<T>) -> Result<Client, Status> {
+    let headers = request.metadata().clone().into_headers();
+    let principal = app
+        .authenticate(realm, &headers)
+        .map_err(Status::unauthenticated)?;
+    match app.is_held_off(principal.as_ref()) {
+        true => Err(Status::unavailable(
+            "a request of this principal caused a failure a moment ago: it has to wait",
+        )),
+        false => Ok(Client::new(principal, request.extensions())),
+    }
+}
+
+/// UNAVAILABLE, with the leader's address if it is known, from one that does not lead.
+pub(crate) async fn not_leading<T>(app: &App, request: &Request<T>) -> Result<(), Status> {
+    let headers = request.metadata().clone().into_headers();
+    let leader = match app.place(&headers).await {
+        Place::Here => return Ok(()),
+        Place::There(leader) => leader,
+        Place::Nowhere => return Err(Status::unavailable("no master leads at the moment")),
+    };
+    let mut status = Status::unavailable(format!("this master does not lead, {leader} does"));
+    if let Ok(leader) = leader.parse() {
+        status.metadata_mut().insert(LEADER, leader);
+    }
+    Err(status)
+}
+
+fn code(status: StatusCode) -> Code {
+    match status.as_u16() {
+        400 | 405 | 406 | 413 | 415 => Code::InvalidArgument,
+        401 => Code::Unauthenticated,
+        403 => Code::PermissionDenied,
+        404 => Code::NotFound,
+        409 => Code::Aborted,
+        429 => Code::ResourceExhausted,
+        501 => Code::Unimplemented,
+        503 => Code::Unavailable,
+        _ => Code::Internal,
+    }
+}
+
+/// A refusal for those who do not come by gRPC.
+pub(crate) fn failure(refusal: &Status) -> Failure {
+    let status = match refusal.code() {
+        Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    Failure::new(status, format!("{}\n", refusal.message()))
+}
+
+/// A refusal with the code of its status.
+pub(crate) fn refuse(failure: Failure) -> Status {
+    Status::new(code(failure.status), failure.message)
+}
+
+/// Why a stream was closed; nothing for an orderly end.
+pub(crate) fn closed(status: output::Status, reason: &str) -> Option<Status> {
+    let http =
+        StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    (!http.is_success()).then(|| Status::new(code(http), reason))
+}
+
+/// The operators' service.
+#[derive(Debug)]
+struct Operators(Arc<App>);
+
+#[tonic::async_trait]
+impl Operator for Operators {
+    type WatchStream = EventStream<wire::master::Event>;
+
+    async fn call(
+        &self,
+        request: Request<wire::master::Call>,
+    ) -> Result<Response<wire::master::Response>, Status> {
+        let client = admit(&self.0, Realm::ReadWrite, &request)?;
+        not_leading(&self.0, &request).await?;
+        let call = request.into_inner();
+        let kind = operator::check(&call).map_err(refuse)?;
+        if kind == wire::master::call::Type::Subscribe {
+            return Err(Status::invalid_argument(
+                "SUBSCRIBE needs a stream: use Watch",
+            ));
+        }
+        match operator::call(&self.0, &client, kind, call)
+            .await
+            .map_err(refuse)?
+        {
+            operator::Reply::Message(message) => Ok(Response::new(*message)),
+            operator::Reply::Status(_) => Ok(Response::new(Default::default())),
+        }
+    }
+
+    async fn watch(
+        &self,
+        request: Request<wire::master::Call>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let client = admit(&self.0, Realm::ReadWrite, &request)?;
+        not_leading(&self.0, &request).await?;
+        let kind = operator::check(request.get_ref()).map_err(refuse)?;
+        if kind != wire::master::call::Type::Subscribe {
+            return Err(Status::invalid_argument(
+                "expecting SUBSCRIBE: use Call for the others",
+            ));
+        }
+        let events = operator_stream::events(&self.0, client, None);
+        // The first is the whole state, which nobody else has.
+        let events = events
+            .map(|it| Ok(Arc::try_unwrap(it).map_or_else(|it| it.event.clone(), |it| it.event)));
+        Ok(Response::new(Box::pin(events)))
+    }
+}

@@ -1,0 +1,616 @@
+//! Metrics by Mesos' names: gauges of the view, counters of the machine, timers of the shell.
+//!
+//! Gauges are counted from a [`View`], so that they and `/state` never disagree. What a
+//! name of Mesos counts and does not exist here is zero, so that dashboards find it.
+
+use crate::{
+    api::context::App,
+    render::frameworks::roles as roles_of,
+    shell::machine_thread::{Status, Timers, wall_now},
+    view::{
+        View,
+        totals::{self, RoleUse},
+    },
+};
+use prost::Message as _;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+};
+use tepui_master_machine::{
+    counters::{Counter, Counters},
+    model::{
+        Quantities, Role,
+        id::FrameworkId,
+        log,
+        wire::{
+            self, OperationState, TaskState,
+            offer::operation,
+            scheduler::{call, event},
+            task_status,
+        },
+    },
+    framework_metrics::{OfferFate, Tally},
+};
+use tepui_server::{metrics::escape, common_endpoints::disk, system};
+use tepui_state::Task;
+
+/// What the shell itself knows.
+#[derive(Debug, Clone, Default)]
+struct Gauges {
+    /// Seconds since the process began to serve.
+    uptime: f64,
+    /// Whether this master leads.
+    leading: bool,
+    /// Whether it has its state, and knows who leads.
+    recovered: bool,
+    /// How many there are.
+    masters: usize,
+    /// Open subscriptions of operators.
+    subscribers: usize,
+    /// Inputs that wait for the machine.
+    waiting: usize,
+    /// `--publish_per_framework_metrics`.
+    by_framework: bool,
+    /// Names of resources that count in no share.
+    excluded: BTreeSet<String>,
+}
+
+/// Resources of which totals are shown.
+const KINDS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+
+/// States that a task is in while it has not ended, with the names of their metrics.
+const ALIVE: [(TaskState, &str); 5] = [
+    (TaskState::TaskStaging, "staging"),
+    (TaskState::TaskStarting, "starting"),
+    (TaskState::TaskRunning, "running"),
+    (TaskState::TaskKilling, "killing"),
+    (TaskState::TaskUnreachable, "unreachable"),
+];
+
+/// What operations on offers do.
+const OPERATIONS: [&str; 8] = [
+    "reserve",
+    "unreserve",
+    "create",
+    "destroy",
+    "grow_volume",
+    "shrink_volume",
+    "create_disk",
+    "destroy_disk",
+];
+
+/// States of operations that are not over, which are counted from their rows.
+const OPERATIONS_ALIVE: [(OperationState, &str); 3] = [
+    (OperationState::OperationPending, "pending"),
+    (OperationState::OperationRecovering, "recovering"),
+    (OperationState::OperationUnreachable, "unreachable"),
+];
+
+/// States of operations that are over, which the machine counts.
+const OPERATIONS_OVER: [(OperationState, &str); 5] = [
+    (OperationState::OperationFinished, "finished"),
+    (OperationState::OperationFailed, "failed"),
+    (OperationState::OperationError, "error"),
+    (OperationState::OperationDropped, "dropped"),
+    (OperationState::OperationGoneByOperator, "gone_by_operator"),
+];
+
+/// States in which tasks end.
+const ENDED: [TaskState; 8] = [
+    TaskState::TaskDropped,
+    TaskState::TaskError,
+    TaskState::TaskFailed,
+    TaskState::TaskFinished,
+    TaskState::TaskGone,
+    TaskState::TaskGoneByOperator,
+    TaskState::TaskKilled,
+    TaskState::TaskLost,
+];
+
+/// What became of the offers of a framework.
+const OFFERS: [(OfferFate, &str); 4] = [
+    (OfferFate::Accepted, "accepted"),
+    (OfferFate::Declined, "declined"),
+    (OfferFate::Rescinded, "rescinded"),
+    (OfferFate::Sent, "sent"),
+];
+
+/// Agents are never shut down for being away, nothing waits in actors or for a registrar, readers
+/// share a snapshot and not an answer, v0 is not spoken.
+const ALWAYS_ZERO: [&str; 13] = [
+    "allocator/event_queue_dispatches",
+    "allocator/mesos/event_queue_dispatches",
+    "master/dropped_messages",
+    "master/event_queue_http_requests",
+    "master/event_queue_messages",
+    "master/http_cache_hits",
+    "master/messages_authenticate",
+    "master/messages_deactivate_framework",
+    "master/messages_update_slave",
+    "master/slave_shutdowns_canceled",
+    "master/slave_shutdowns_completed",
+    "master/slave_shutdowns_scheduled",
+    "registrar/queued_operations",
+];
+
+/// Every metric, by name.
+pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
+    // A master that does not lead has nothing to count: its gauges are zero.
+    let view = app.snapshot().await.ok();
+    // One look: a second one could wait for whoever waits for the first.
+    let (recovered, masters) = {
+        let it = app.leadership.borrow();
+        (it.leader.is_some(), it.masters.len())
+    };
+    let gauges = Gauges {
+        uptime: (wall_now().as_secs() - app.start_time).max(0.0),
+        leading: app.shared.is_leading(),
+        recovered,
+        masters,
+        subscribers: app.subscribers.load(Ordering::Relaxed),
+        waiting: app.intake.waiting(),
+        by_framework: app.settings.flags.publish_per_framework_metrics,
+        excluded: app.settings.machine.allocator.fair_sharing_excluded.clone(),
+    };
+    let status = app.shared.status();
+    // A thousand frameworks have a hundred thousand of them.
+    let mut metrics = disk(move || snapshot(view.as_deref(), &status, &gauges)).await;
+    let Timers {
+        commits,
+        allocations,
+        waits,
+    } = app.shared.timers();
+    commits.put("registrar/state_store", &mut metrics);
+    allocations.put("allocator/mesos/allocation_run", &mut metrics);
+    waits.put("allocator/mesos/allocation_run_latency", &mut metrics);
+    if let Some(replica) = app.replica.get() {
+        let version = replica.cluster_version();
+        metrics.insert("tepui/cluster_version".into(), version as f64);
+        let written = replica.written();
+        metrics.insert("tepui/log/writes".into(), written.writes as f64);
+        metrics.insert("tepui/log/entries".into(), written.entries as f64);
+        metrics.insert("tepui/log/bytes".into(), written.bytes as f64);
+        for (cause, count) in replica.elections() {
+            metrics.insert(format!("tepui/raft/elections/{cause}"), count as f64);
+        }
+    }
+    let is_diverged = app.peers.divergence.is_diverged.load(Ordering::Relaxed);
+    let replacements = app.peers.divergence.replacements.load(Ordering::Relaxed);
+    metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));
+    metrics.insert("tepui/raft/state_replacements".into(), replacements as f64);
+    metrics.insert(
+        "tepui/raft/term".into(),
+        app.leadership.borrow().term as f64,
+    );
+    metrics
+}
+
+fn snapshot(view: Option<&View>, status: &Status, gauges: &Gauges) -> BTreeMap<String, f64> {
+    let mut metrics = Metrics(BTreeMap::new());
+    metrics.set("master/uptime_secs", gauges.uptime);
+    metrics.count("master/elected", usize::from(gauges.leading));
+    // Who upgrades one master after the other waits for this.
+    metrics.count("registrar/log/recovered", usize::from(gauges.recovered));
+    metrics.count("registrar/log/ensemble_size", gauges.masters);
+    metrics.count(
+        "master/operator_event_stream_subscribers",
+        gauges.subscribers,
+    );
+    metrics.count("master/event_queue_dispatches", gauges.waiting);
+    metrics.set("master/panics_survived", status.panics as f64);
+    metrics.set("master/contradictions", status.contradictions as f64);
+    for name in ALWAYS_ZERO {
+        metrics.set(name, 0.0);
+    }
+    let none = Counters::default();
+    let counted = status.counters.as_ref().unwrap_or(&none);
+    counters(&mut metrics, counted);
+    let empty = View::birth(tepui_state::ClusterState::new());
+    let view = view.unwrap_or(&empty);
+    agents(&mut metrics, view);
+    frameworks(&mut metrics, view, gauges.by_framework);
+    tasks(&mut metrics, view);
+    operations(&mut metrics, view, counted);
+    let by_role = totals::by_role(view);
+    quotas(&mut metrics, view, &by_role);
+    shares(&mut metrics, view, &by_role, &gauges.excluded);
+    for (role, count) in status.filters.iter() {
+        let name = format!("allocator/mesos/offer_filters/roles/{role}/active");
+        metrics.set(name, *count as f64);
+    }
+    system::metrics(&mut metrics.0);
+    metrics.0
+}
+
+struct Metrics(BTreeMap<String, f64>);
+
+impl Metrics {
+    fn set(&mut self, name: impl Into<String>, value: f64) {
+        self.0.insert(name.into(), value);
+    }
+
+    fn count(&mut self, name: impl Into<String>, count: usize) {
+        self.set(name, count as f64);
+    }
+
+    fn add(&mut self, name: impl Into<String>, value: f64) {
+        *self.0.entry(name.into()).or_default() += value;
+    }
+}
+
+fn counters(metrics: &mut Metrics, counters: &Counters) {
+    for (name, value) in counters.iter() {
+        // Counted by the machine, but no part of `master/`.
+        if !name.starts_with("allocator/") {
+            metrics.set(format!("master/{name}"), value as f64);
+        }
+    }
+    let runs = counters.get(Counter::AllocationRuns) as f64;
+    metrics.set("allocator/mesos/allocation_runs", runs);
+    for (state, source, reason, count) in counters.terminal() {
+        let state = TaskState::try_from(state);
+        let source = task_status::Source::try_from(source);
+        let reason = reason.and_then(|it| task_status::Reason::try_from(it).ok());
+        // Without a reason it is counted by its state alone, as in Mesos.
+        if let (Ok(state), Ok(source), Some(reason)) = (state, source, reason) {
+            let (state, source, reason) = (
+                state.as_str_name(),
+                source.as_str_name(),
+                reason.as_str_name(),
+            );
+            let name = format!("master/{state}/{source}/{reason}");
+            // Monitoring has them by the names of before Mesos 1.0.
+            let name = name.to_ascii_lowercase();
+            let name = name.replace("/source_agent/", "/source_slave/");
+            let name = name.replace("/reason_agent_", "/reason_slave_");
+            metrics.add(name, count as f64);
+        }
+    }
+}
+
+/// Agents by connection, and the sums of their resources.
+fn agents(metrics: &mut Metrics, view: &View) {
+    let (mut connected, mut active, mut registered) = (0, 0, 0);
+    // Of all resources, and of the revocable ones.
+    let mut total = [Quantities::new(), Quantities::new()];
+    let mut used = [Quantities::new(), Quantities::new()];
+    let mut offered = Quantities::new();
+    for (id, row, link) in view.registered_agents() {
+        registered += 1;
+        connected += usize::from(link.connected);
+        active += usize::from(link.active);
+        let resources = view.total(id, row);
+        total[0].add(&resources.non_revocable().quantities());
+        total[1].add(&resources.revocable().quantities());
+        let sum = totals::of_agent(view, id);
+        used[0].add(&sum.used.non_revocable().quantities());
+        used[1].add(&sum.used.revocable().quantities());
+        offered.add(&sum.offered.quantities());
+    }
+    let unreachable = log::AgentState::Unreachable as i32;
+    let unreachable = view
+        .state()
+        .agents()
+        .filter(|(_, it)| it.state == unreachable)
+        .count();
+    metrics.count("master/slaves_connected", connected);
+    metrics.count("master/slaves_disconnected", registered - connected);
+    metrics.count("master/slaves_active", active);
+    metrics.count("master/slaves_inactive", registered - active);
+    metrics.count("master/slaves_unreachable", unreachable);
+    metrics.count("master/outstanding_offers", view.offers().len());
+    for (index, infix) in ["", "_revocable"].into_iter().enumerate() {
+        for kind in KINDS {
+            let total = total[index].get(kind).as_f64();
+            let used = used[index].get(kind).as_f64();
+            let share = if total > 0.0 { used / total } else { 0.0 };
+            metrics.set(format!("master/{kind}{infix}_total"), total);
+            metrics.set(format!("master/{kind}{infix}_used"), used);
+            metrics.set(format!("master/{kind}{infix}_percent"), share);
+        }
+    }
+    for kind in ["cpus", "mem", "disk"] {
+        let name = format!("allocator/mesos/resources/{kind}");
+        let sum = |all: &[Quantities; 2]| all[0].get(kind).as_f64() + all[1].get(kind).as_f64();
+        metrics.set(format!("{name}/total"), sum(&total));
+        let taken = sum(&used) + offered.get(kind).as_f64();
+        metrics.set(format!("{name}/offered_or_allocated"), taken);
+    }
+}
+
+/// Frameworks by connection, and what each of them has.
+fn frameworks(metrics: &mut Metrics, view: &View, each: bool) {
+    let (mut connected, mut active, mut known) = (0, 0, 0);
+    for (id, row) in view.state().frameworks() {
+        let link = view.framework_link(id);
+        known += 1;
+        connected += usize::from(link.connected);
+        active += usize::from(link.active);
+        if each {
+            framework(metrics, view, id, row);
+        }
+    }
+    metrics.count("master/frameworks_connected", connected);
+    metrics.count("master/frameworks_disconnected", known - connected);
+    metrics.count("master/frameworks_active", active);
+    metrics.count("master/frameworks_inactive", known - active);
+}
+
+fn framework(metrics: &mut Metrics, view: &View, id: &FrameworkId, row: &log::Framework) {
+    let name = crate::render::frameworks::info(row).name;
+    let prefix = format!("master/frameworks/{}/{id}", escape(&name));
+    let link = view.framework_link(id);
+    metrics.count(format!("{prefix}/subscribed"), usize::from(link.connected));
+    let tally = link.tally.unwrap_or_default();
+    tallied(metrics, &prefix, &tally);
+    // No task is in it, and Mesos shows it.
+    metrics.set(format!("{prefix}/tasks/active/task_unknown"), 0.0);
+    for (_, name) in ALIVE {
+        metrics.set(format!("{prefix}/tasks/active/task_{name}"), 0.0);
+    }
+    for (_, task) in view.state().tasks_of_framework(id) {
+        if let Some(name) = alive(task) {
+            metrics.add(format!("{prefix}/tasks/active/task_{name}"), 1.0);
+        }
+    }
+    let suppressed: BTreeSet<&str> = row.suppressed_roles.iter().map(String::as_str).collect();
+    for role in roles_of(row) {
+        let is_suppressed = usize::from(suppressed.contains(role.as_str()));
+        metrics.count(format!("{prefix}/roles/{role}/suppressed"), is_suppressed);
+    }
+}
+
+/// What the machine counts of a framework.
+fn tallied(metrics: &mut Metrics, prefix: &str, tally: &Tally) {
+    let mut set = |name: String, count: u64| metrics.set(format!("{prefix}/{name}"), count as f64);
+    set("calls".to_owned(), tally.calls.sum());
+    set("events".to_owned(), tally.events.sum());
+    set("operations".to_owned(), tally.operations.sum());
+    // The numbers of these enums are small; 0 is UNKNOWN, which nothing is.
+    for number in 1..64 {
+        if let Ok(it) = call::Type::try_from(number) {
+            let name = it.as_str_name().to_ascii_lowercase();
+            set(format!("calls/{name}"), tally.calls.get(it));
+        }
+        if let Ok(it) = event::Type::try_from(number) {
+            let name = it.as_str_name().to_ascii_lowercase();
+            set(format!("events/{name}"), tally.events.get(it));
+        }
+        if let Ok(it) = operation::Type::try_from(number) {
+            let name = it.as_str_name().to_ascii_lowercase();
+            set(format!("operations/{name}"), tally.operations.get(it));
+        }
+    }
+    for (fate, name) in OFFERS {
+        set(format!("offers/{name}"), tally.offers.get(fate));
+    }
+    for state in ENDED {
+        let name = state.as_str_name().to_ascii_lowercase();
+        set(format!("tasks/terminal/{name}"), tally.ended.get(state));
+    }
+}
+
+/// The state in which a task counts, when it has not ended. One that cannot be reached has ended
+/// for frameworks that know of no such state.
+fn alive(task: &Task) -> Option<&'static str> {
+    let found = ALIVE.iter().find(|(alive, _)| *alive as i32 == task.state);
+    found.map(|(_, name)| *name)
+}
+
+fn tasks(metrics: &mut Metrics, view: &View) {
+    for (_, name) in ALIVE {
+        metrics.set(format!("master/tasks_{name}"), 0.0);
+    }
+    for (_, _, task) in view.state().tasks() {
+        if let Some(name) = alive(task) {
+            metrics.add(format!("master/tasks_{name}"), 1.0);
+        }
+    }
+}
+
+fn operations(metrics: &mut Metrics, view: &View, counters: &Counters) {
+    let states = || OPERATIONS_ALIVE.into_iter().chain(OPERATIONS_OVER);
+    let prefixes = OPERATIONS
+        .iter()
+        .map(|it| format!("master/operations/{it}"));
+    for prefix in prefixes.chain(["master/operations".to_owned()]) {
+        metrics.set(format!("{prefix}/total"), 0.0);
+        for (_, state) in states() {
+            metrics.set(format!("{prefix}/{state}"), 0.0);
+        }
+    }
+    let mut add = |kind: operation::Type, state: i32, count: u64| {
+        let Some((_, state)) = states().find(|(it, _)| *it as i32 == state) else {
+            return;
+        };
+        for name in ["total", state] {
+            metrics.add(format!("master/operations/{name}"), count as f64);
+            // One that says not what it does is refused, and has no place of its own.
+            if kind != operation::Type::Unknown {
+                let kind = kind.as_str_name().to_ascii_lowercase();
+                metrics.add(format!("master/operations/{kind}/{name}"), count as f64);
+            }
+        }
+    };
+    for row in view.state().operations() {
+        if OPERATIONS_ALIVE
+            .iter()
+            .any(|(it, _)| *it as i32 == row.state)
+        {
+            let info = wire::offer::Operation::decode(row.info_payload.clone());
+            add(info.unwrap_or_default().r#type(), row.state, 1);
+        }
+    }
+    for (kind, state, count) in counters.operations() {
+        add(kind.try_into().unwrap_or_default(), state, count);
+    }
+}
+
+fn quotas(metrics: &mut Metrics, view: &View, roles: &BTreeMap<Role, RoleUse>) {
+    let prefix = |role: &str| format!("allocator/mesos/quota/roles/{role}/resources");
+    let mut all = Quantities::new();
+    for (role, figures) in roles {
+        let consumed = figures.consumed();
+        if role.parent().is_none() {
+            all.add(&consumed);
+        }
+        for (name, amount) in consumed.iter() {
+            let name = format!("{}/{name}/consumed", prefix(role.as_str()));
+            metrics.set(name, amount.as_f64());
+        }
+    }
+    // The role around all roles has no name.
+    for (name, amount) in all.iter() {
+        metrics.set(format!("{}/{name}/consumed", prefix("")), amount.as_f64());
+    }
+    for (role, quota) in view.state().quotas() {
+        let prefix = prefix(role);
+        for (name, amount) in &quota.guarantees {
+            metrics.set(format!("{prefix}/{name}/guarantee"), amount.value);
+        }
+        for (name, amount) in &quota.limits {
+            metrics.set(format!("{prefix}/{name}/limit"), amount.value);
+        }
+        let figures = roles.get(&Role::from(role));
+        for (name, amount) in figures.map(|it| it.in_use()).unwrap_or_default().iter() {
+            let name = format!("{prefix}/{name}/offered_or_allocated");
+            metrics.set(name, amount.as_f64());
+        }
+    }
+}
+
+/// How much of the cluster the frameworks of a role have, by which the next offers are shared: the
+/// largest part of any resource, divided by the role's weight.
+fn shares(
+    metrics: &mut Metrics,
+    view: &View,
+    roles: &BTreeMap<Role, RoleUse>,
+    excluded: &BTreeSet<String>,
+) {
+    let mut cluster = Quantities::new();
+    for (id, row, _) in view.registered_agents() {
+        cluster.add(&view.total(id, row).quantities());
+    }
+    let subscribed = view.state().frameworks().flat_map(|(_, row)| roles_of(row));
+    for role in subscribed.collect::<BTreeSet<Role>>() {
+        let own = roles.get(&role).map(|it| &it.own);
+        let parts = cluster
+            .iter()
+            .filter(|(name, _)| !excluded.contains(&***name));
+        let parts = parts.map(|(name, all)| {
+            let own = own.map_or(0.0, |it| it.get(name).as_f64());
+            own / all.as_f64()
+        });
+        let weight = view.state().weight(role.as_str());
+        let weight = weight.map_or(1.0, |micro| micro as f64 / 1e6);
+        let share = parts.filter(|it| it.is_finite()).fold(0.0, f64::max) / weight;
+        let name = format!("allocator/mesos/roles/{role}/shares/dominant");
+        metrics.set(name, share);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_master_machine::output::ViewChange;
+    use tepui_state::ClusterState;
+
+    #[test]
+    fn a_master_without_anything_has_the_names_that_never_change() {
+        let metrics = snapshot(None, &Status::default(), &Gauges::default());
+        for name in [
+            "master/cpus_total",
+            "master/disk_revocable_percent",
+            "master/frameworks_connected",
+            "master/messages_kill_task",
+            "master/operations/grow_volume/pending",
+            "master/outstanding_offers",
+            "master/slave_removals/reason_unhealthy",
+            "master/slaves_connected",
+            "master/tasks_running",
+            "master/tasks_gone_by_operator",
+            "master/uptime_secs",
+            "allocator/mesos/allocation_runs",
+            "allocator/mesos/resources/mem/offered_or_allocated",
+            "system/mem_total_bytes",
+        ] {
+            assert!(metrics.contains_key(name), "{name}");
+        }
+        assert!(!metrics.contains_key("master/allocator/allocation_runs"));
+        assert_eq!(metrics["master/elected"], 0.0);
+    }
+
+    #[test]
+    fn frameworks_and_their_tasks_are_counted() {
+        use log::operation::Kind;
+        let info = wire::FrameworkInfo {
+            user: "u".into(),
+            name: "a name/1".into(),
+            ..Default::default()
+        };
+        let framework = log::Framework {
+            framework_id: "F".into(),
+            info_payload: info.encode_to_vec().into(),
+            suppressed_roles: vec!["*".into()],
+            ..Default::default()
+        };
+        let task = |id: &str, state: TaskState| {
+            Kind::LaunchTask(Box::new(log::LaunchTask {
+                task: Some(log::Task {
+                    framework_id: "F".into(),
+                    task_id: id.into(),
+                    agent_id: "S".into(),
+                    state: state as i32,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            }))
+        };
+        let put = Kind::PutFramework(Box::new(log::PutFramework {
+            framework: Some(framework),
+        }));
+        let kinds = [
+            put,
+            task("1", TaskState::TaskRunning),
+            task("2", TaskState::TaskRunning),
+            task("3", TaskState::TaskStaging),
+        ];
+        let entry = log::Entry {
+            operations: kinds
+                .map(|kind| log::Operation { kind: Some(kind) })
+                .to_vec(),
+            ..Default::default()
+        };
+        let mut state = ClusterState::new();
+        state.apply_entry(&entry).unwrap();
+        let mut view = View::birth(state);
+        view.apply_change(&ViewChange::Framework {
+            framework_id: "F".into(),
+            connected: true,
+            active: false,
+            transport: None,
+            tally: None,
+        });
+        let shown = |by_framework| {
+            let gauges = Gauges {
+                by_framework,
+                ..Gauges::default()
+            };
+            snapshot(Some(&view), &Status::default(), &gauges)
+        };
+        let metrics = shown(true);
+        assert_eq!(metrics["master/tasks_running"], 2.0);
+        assert_eq!(metrics["master/tasks_staging"], 1.0);
+        assert_eq!(metrics["master/frameworks_connected"], 1.0);
+        assert_eq!(metrics["master/frameworks_inactive"], 1.0);
+        let prefix = "master/frameworks/a%20name%2F1/F";
+        assert_eq!(metrics[&format!("{prefix}/subscribed")], 1.0);
+        assert_eq!(metrics[&format!("{prefix}/tasks/active/task_running")], 2.0);
+        assert_eq!(metrics[&format!("{prefix}/roles/*/suppressed")], 1.0);
+        assert_eq!(metrics[&format!("{prefix}/calls/accept")], 0.0);
+        let hidden = shown(false);
+        assert_eq!(hidden["master/frameworks_connected"], 1.0);
+        assert!(!hidden.keys().any(|it| it.starts_with("master/frameworks/")));
+    }
+}

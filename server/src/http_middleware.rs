@@ -1,0 +1,410 @@
+//! What every exchange owes to HTTP, whoever answers it.
+//!
+//! Each request of a port passes here, and each answer. A method that HTTP does not know is
+//! refused. An answer may be ready before its request's body was read (who asks is not admitted,
+//! the place does not exist, another master leads): over HTTP/1.1 the next request on the
+//! connection would then begin in the middle of that body. So the rest of it is read and
+//! forgotten, as far as it comes soon, and a connection on which something is left says that it
+//! closes. HTTP/2 has streams for that, but a client that is told to stop sending may lose the answer
+//! that comes with it, as curl 7.88 does: so it is read there, too.
+
+use crate::{accounts, response_limits, login_throttle::Guesses, connection_limits::Guest, links, grpc_limits, csrf, respond};
+use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Version, header};
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+use tower::ServiceExt;
+
+/// How long, and how far, a body is read on that nobody wants: a client that still sends when
+/// its connection closes may never see why.
+const LINGER: Duration = Duration::from_secs(2);
+const LINGER_BYTES: usize = 256 << 20;
+
+/// Every method of HTTP itself, but for the one that asks a proxy for a tunnel. Those of its
+/// extensions (PROPFIND, PURGE ...) mean nothing here.
+const METHODS: [Method; 8] = [
+    Method::DELETE,
+    Method::GET,
+    Method::HEAD,
+    Method::OPTIONS,
+    Method::PATCH,
+    Method::POST,
+    Method::PUT,
+    Method::TRACE,
+];
+
+/// Whose a request is, as far as its connection tells.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    /// Its place, to which answers are accounted.
+    pub(crate) guest: Arc<Guest>,
+    /// Passwords that were wrong.
+    pub(crate) guesses: Arc<Guesses>,
+    pub(crate) peer: SocketAddr,
+    /// This service's own name, on a connection over loopback.
+    pub(crate) name: Option<Arc<str>>,
+    /// Nobody on the way reads along, or that may be.
+    pub(crate) is_safe: bool,
+    /// Whom the client's certificate names.
+    pub(crate) principal: Option<HeaderValue>,
+    /// What the connection goes on as behind its last answer.
+    pub(crate) link: Mutex<Option<links::Granted>>,
+}
+
+/// Has the router answer a request.
+///
+/// # Errors
+/// None: the router has an answer to everything.
+pub(crate) async fn answer(
+    router: Router,
+    mut request: Request<Incoming>,
+    caller: Arc<Caller>,
+) -> Result<Response, Infallible> {
+    let one_by_one = request.version() < Version::HTTP_2;
+    let asks_first = request.headers().contains_key(header::EXPECT);
+    let unread = Unread::default();
+    request.extensions_mut().insert(ConnectInfo(caller.peer));
+    // Nobody else has a word in that.
+    request.headers_mut().remove(accounts::CERTIFIED);
+    if let Some(principal) = &caller.principal {
+        let headers = request.headers_mut();
+        headers.insert(accounts::CERTIFIED, principal.clone());
+    }
+    caller.guest.asks(request.headers());
+    let is_grpc = respond::is_grpc(request.headers());
+    let link = is_grpc.then(|| links::Asked::by(&mut request));
+    let (link, of_link) = link.flatten().unzip();
+    let request = request.map(|body| {
+        let body = of_link.unwrap_or_else(|| {
+            Body::new(Watched {
+                body: Some(body),
+                begun: false,
+                unread: unread.clone(),
+            })
+        });
+        if is_grpc {
+            grpc_limits::bounded(body)
+        } else {
+            body
+        }
+    });
+    let mut response = match csrf::refusal(&request, caller.name.as_deref()) {
+        _ if !caller.is_safe => respond::in_clear_text(request.headers()),
+        Some(refusal) => refusal,
+        None if !METHODS.contains(request.method()) => respond::unknown_method(request.method()),
+        None => {
+            // Kept until there is room for the answer.
+            let _turn = caller.guest.turn(request.headers()).await;
+            let response = route(router, request, &caller).await?;
+            response_limits::account(&caller.guest, response).await
+        }
+    };
+    if !is_grpc {
+        csrf::protect(&mut response);
+    }
+    if !is_grpc && !is_over(&unread, asks_first).await && one_by_one {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
+    }
+    if let Some(link) = link {
+        let granted;
+        (response, granted) = link.answer(response);
+        if granted.is_some() {
+            *caller.link.lock().unwrap_or_else(PoisonError::into_inner) = granted;
+            // It stays at work: what comes from here on is the head of no other request.
+            return Ok(response);
+        }
+    }
+    caller.guest.is_answered();
+    Ok(response)
+}
+
+/// Has the router answer who does not have to wait for having guessed at passwords.
+async fn route(
+    router: Router,
+    request: Request<Body>,
+    caller: &Caller,
+) -> Result<Response, Infallible> {
+    let Some(guess) = caller.guesses.of(caller.peer, request.headers()) else {
+        return router.oneshot(request).await;
+    };
+    if let Some(refusal) = caller.guesses.refusal(guess, Instant::now()) {
+        return Ok(refusal);
+    }
+    let is_wrong = caller.guest.lies(request.headers());
+    let response = router.oneshot(request).await?;
+    match is_wrong {
+        true => caller.guesses.count(guess, Instant::now()),
+        false => caller.guesses.learn(guess, &response, Instant::now()),
+    }
+    Ok(response)
+}
+
+/// Where a body goes that is dropped before its end, and whether any of it was asked for.
+type Unread = Arc<Mutex<Option<(Incoming, bool)>>>;
+
+/// A request's body as handlers see it.
+struct Watched {
+    /// Until its end.
+    body: Option<Incoming>,
+    begun: bool,
+    unread: Unread,
+}
+
+impl hyper::body::Body for Watched {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        self.begun = true;
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(Pin::new(body).poll_frame(context));
+        if !matches!(frame, Some(Ok(_))) {
+            self.body = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(Incoming::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let body = self.body.as_ref();
+        body.map_or_else(|| SizeHint::with_exact(0), Incoming::size_hint)
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        if let Some(body) = self.body.take().filter(|it| !it.is_end_stream()) {
+            let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+            *unread = Some((body, self.begun));
+        }
+    }
+}
+
+/// Whether nothing of the request is left on its connection, after reading what comes soon.
+async fn is_over(unread: &Unread, asks_first: bool) -> bool {
+    let left = unread.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Some((mut body, begun)) = left else {
+        return true;
+    };
+    if asks_first && !begun {
+        // The client waits for a word before it sends, and this answer is the word.
+        return false;
+    }
+    let forget = async {
+        let mut left = LINGER_BYTES;
+        while left > 0 {
+            match body.frame().await {
+                None => return true,
+                Some(Err(_)) => return false,
+                Some(Ok(frame)) => {
+                    left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+                }
+            }
+        }
+        false
+    };
+    // However far it came: the answer leaves now.
+    tokio::time::timeout(LINGER, forget).await.unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{
+        body,
+        listener::{Listener, Stop},
+        respond,
+    };
+    use axum::{Router, extract::Request, response::Response};
+    use futures_util::FutureExt as _;
+    use http::StatusCode;
+    use std::net::SocketAddr;
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+        net::TcpStream,
+    };
+
+    /// A server that reads bodies at `/read` alone.
+    async fn served() -> (SocketAddr, Stop) {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (address, stop) = (listener.address(), Stop::new());
+        let router = Router::new().fallback(async |request: Request| -> Response {
+            let (parts, content) = request.into_parts();
+            match parts.uri.path() {
+                "/read" => match body::read(&parts.headers, content).await {
+                    Ok(read) => respond::text(StatusCode::OK, read.len().to_string()),
+                    Err(refusal) => *refusal,
+                },
+                _ => respond::text(StatusCode::UNAUTHORIZED, "who are you?"),
+            }
+        });
+        tokio::spawn(listener.serve(router, stop.clone()));
+        (address, stop)
+    }
+
+    /// A client that keeps its connection.
+    struct Client(BufReader<TcpStream>);
+
+    impl Client {
+        async fn connect(address: SocketAddr) -> Client {
+            Client(BufReader::new(TcpStream::connect(address).await.unwrap()))
+        }
+
+        /// Status, whether the connection is said to close, and the answer's body.
+        async fn answer(&mut self) -> (u16, bool, String) {
+            let (mut status, mut closes, mut length) = (0, false, 0);
+            loop {
+                let mut line = String::new();
+                assert!(self.0.read_line(&mut line).await.unwrap() > 0, "closed");
+                let line = line.trim_end().to_ascii_lowercase();
+                if let Some(rest) = line.strip_prefix("http/1.1 ") {
+                    status = rest[..3].parse().unwrap();
+                }
+                closes |= line == "connection: close";
+                if let Some(rest) = line.strip_prefix("content-length: ") {
+                    length = rest.parse().unwrap();
+                }
+                if line.is_empty() {
+                    break;
+                }
+            }
+            let mut body = vec![0; length];
+            self.0.read_exact(&mut body).await.unwrap();
+            (status, closes, String::from_utf8(body).unwrap())
+        }
+
+        async fn send(&mut self, head: &str, body: &[u8]) {
+            let head = format!("{head}\r\nHost: x\r\n");
+            self.0.write_all(head.as_bytes()).await.unwrap();
+            self.0.write_all(body).await.unwrap();
+        }
+    }
+
+    /// A body as it goes over the wire, announced or in chunks.
+    fn framed(length: usize, chunked: bool) -> Vec<u8> {
+        let body = vec![b'x'; length];
+        if !chunked {
+            return [
+                format!("Content-Length: {length}\r\n\r\n").into_bytes(),
+                body,
+            ]
+            .concat();
+        }
+        let mut bytes = b"Transfer-Encoding: chunked\r\n\r\n".to_vec();
+        for chunk in body.chunks(4000) {
+            bytes.extend(format!("{:x}\r\n", chunk.len()).into_bytes());
+            bytes.extend_from_slice(chunk);
+            bytes.extend_from_slice(b"\r\n");
+        }
+        bytes.extend_from_slice(b"0\r\n\r\n");
+        bytes
+    }
+
+    #[tokio::test]
+    async fn a_connection_goes_on_after_a_body_that_nobody_read() {
+        let (address, stop) = served().await;
+        let mut client = Client::connect(address).await;
+        for length in [0, 1, 10_000, 10 << 20] {
+            for chunked in [false, true] {
+                client
+                    .send("POST /closed HTTP/1.1", &framed(length, chunked))
+                    .await;
+                let refused = client.answer().await;
+                assert_eq!(refused, (401, false, "who are you?".into()), "{length}");
+                client
+                    .send("POST /read HTTP/1.1", &framed(length, chunked))
+                    .await;
+                assert_eq!(client.answer().await, (200, false, length.to_string()));
+            }
+        }
+        stop.stop();
+    }
+
+    #[tokio::test]
+    async fn a_connection_with_something_left_says_that_it_closes() {
+        let (address, stop) = served().await;
+        // The client would send its body after a word that it never gets.
+        let asks = b"Expect: 100-continue\r\nContent-Length: 10\r\n\r\n";
+        // The rest does not come.
+        let stops = b"Content-Length: 10\r\n\r\nabc";
+        // Beyond what is taken, and it does not come either.
+        let much = b"Content-Length: 1000000000000\r\n\r\n";
+        for (path, rest, status) in [
+            ("/closed", &asks[..], 401),
+            ("/closed", stops, 401),
+            ("/read", much, 413),
+        ] {
+            let mut client = Client::connect(address).await;
+            client.send(&format!("POST {path} HTTP/1.1"), rest).await;
+            let (found, closes, _) = client.answer().await;
+            assert_eq!((found, closes), (status, true), "{path}");
+            let mut more = Vec::new();
+            assert_eq!(client.0.read_to_end(&mut more).await.unwrap(), 0);
+        }
+        // A body that is asked for is sent, and the connection goes on.
+        let mut client = Client::connect(address).await;
+        client.send("POST /read HTTP/1.1", asks).await;
+        assert_eq!(client.answer().await.0, 100);
+        client.0.write_all(b"0123456789").await.unwrap();
+        assert_eq!(client.answer().await, (200, false, "10".into()));
+        stop.stop();
+    }
+
+    /// With an answer before the end of its request comes the order to send no more.
+    #[tokio::test]
+    async fn no_stream_is_reset_over_a_body_that_nobody_read() {
+        let (address, stop) = served().await;
+        let socket = TcpStream::connect(address).await.unwrap();
+        let (client, mut connection) = h2::client::handshake(socket).await.unwrap();
+        let mut pings = connection.ping_pong().unwrap();
+        tokio::spawn(connection);
+        let mut client = client.ready().await.unwrap();
+        let request = http::Request::post("http://x/closed").body(()).unwrap();
+        let (mut response, mut sent) = client.send_request(request, false).unwrap();
+        // An answer that does not wait is here by then.
+        for _ in 0..20 {
+            pings.ping(h2::Ping::opaque()).await.unwrap();
+        }
+        assert!((&mut response).now_or_never().is_none());
+        sent.send_data("0123456789".into(), true).unwrap();
+        let status = response.await.unwrap().status();
+        assert_eq!(status, StatusCode::UNAUTHORIZED);
+        stop.stop();
+    }
+
+    #[tokio::test]
+    async fn methods_that_http_does_not_know_are_refused() {
+        let (address, stop) = served().await;
+        let mut client = Client::connect(address).await;
+        for method in ["FROB", "get", "PROPFIND", "CONNECT"] {
+            client
+                .send(&format!("{method} /read HTTP/1.1"), &framed(10, false))
+                .await;
+            let (status, closes, text) = client.answer().await;
+            assert_eq!((status, closes), (501, false), "{method}");
+            assert!(text.contains(method), "{text}");
+        }
+        client
+            .send("PATCH /read HTTP/1.1", &framed(10, false))
+            .await;
+        assert_eq!(client.answer().await.0, 200);
+        stop.stop();
+    }
+}

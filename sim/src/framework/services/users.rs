@@ -1,0 +1,79 @@
+//! Those who want something of services, and change their minds.
+
+use crate::random::Random;
+use serde_json::{Value, json};
+use tepui_marathon_machine::{
+    Ask, PathId,
+    command::{Change, Origin},
+    state::View,
+};
+
+/// What they define. The last one has data.
+const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/log", "/dev/db"];
+
+/// What somebody asks for next.
+pub(super) fn ask(random: &mut Random, has_data: bool, view: &View) -> Option<Ask> {
+    let apps = &APPS[..APPS.len() - usize::from(!has_data)];
+    let id = *random.pick(apps);
+    let change = match random.below(12) {
+        0 => Change::Restart(PathId::new(id)),
+        1 => Change::Delete(PathId::new(id)),
+        2..=4 => {
+            let instances = view.state.instances.values().flat_map(|it| it.values());
+            let ids: Vec<_> = instances.map(|it| it.id.clone()).collect();
+            if ids.is_empty() {
+                return None;
+            }
+            Change::Kill {
+                instances: vec![random.pick(&ids).clone()],
+                scale: random.chance(300),
+                wipe: random.chance(200),
+            }
+        }
+        5 => Change::Cancel(*view.state.deployments.keys().next()?),
+        _ => Change::Update {
+            app: PathId::new(id),
+            body: definition(random, id).into(),
+            partial: true,
+            create: true,
+        },
+    };
+    Some(Ask {
+        change,
+        force: random.chance(600),
+        dry_run: false,
+        queue: false,
+        origin: Origin::default(),
+    })
+}
+
+/// Small enough that there is room for all of them on any agent.
+fn definition(random: &mut Random, id: &str) -> Value {
+    let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
+    let (minimum, maximum) = *random.pick(&capacities);
+    let mut body = json!({
+        "cmd": "sleep 1000", "cpus": 0.1, "mem": 16, "portDefinitions": [],
+        "instances": random.below(5),
+        "env": {"A": random.below(3).to_string()},
+        "backoffSeconds": 1, "maxLaunchDelaySeconds": 3,
+        "upgradeStrategy": {"minimumHealthCapacity": minimum, "maximumOverCapacity": maximum},
+    });
+    match id {
+        "/log" => body["daemon"] = json!(true),
+        "/shop/front" => {
+            body["portDefinitions"] = json!([{"port": 0}]);
+            let check = json!({"protocol": "HTTP", "maxConsecutiveFailures": 2});
+            body["healthChecks"] = json!([check]);
+        }
+        "/dev/db" => {
+            let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+            body["container"] = json!({"type": "MESOS", "volumes": [volume]});
+            body["acceptedResourceRoles"] = json!(["*"]);
+            body["upgradeStrategy"] =
+                json!({"minimumHealthCapacity": 0.5, "maximumOverCapacity": 0});
+        }
+        "/shop/back" => body["constraints"] = json!([["rack", "GROUP_BY"]]),
+        _ => {}
+    }
+    body
+}

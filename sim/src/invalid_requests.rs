@@ -1,0 +1,250 @@
+//! What clients and operators get wrong. All of it has the right form and is refused by the leader,
+//! each for a reason of its own; whoever makes mistakes makes them one after the other.
+
+use crate::{
+    offer_strategies::{self, Choice},
+    core::Core,
+    framework::Store,
+    random::Random,
+    workload::TaskPlan,
+};
+use tepui_master_machine::input::OperatorRequest;
+use tepui_model::{
+    Principal, Resources, Role, Scalar,
+    operation::{OfferOperation, OperationKind},
+    resources::{DiskInfo, DiskSource, Reservation, Resource},
+    wire::{self, offer::operation::Type, resource::disk_info::source::Type as DiskType},
+};
+
+/// What makes a task that could run one that nobody may launch.
+const LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
+    |it| task(it).agent_id.value = "no agent".to_owned(),
+    |it| task(it).command = None,
+    |it| task(it).resources.clear(),
+    // Of a call one of whose launches cannot be read, no task runs.
+    |it| task(it).resources[0].scalar = Some(wire::value::Scalar { value: -1.0 }),
+    |it| task(it).max_completion_time = Some(wire::DurationInfo { nanoseconds: -1 }),
+    |it| task(it).check = Some(wire::CheckInfo::default()),
+    |it| task(it).health_check = Some(wire::HealthCheck::default()),
+    |it| task(it).executor = Some(wire::ExecutorInfo::default()),
+    |it| {
+        let limit = wire::value::Scalar { value: 9.0 };
+        task(it).limits = [("cpus".to_owned(), limit)].into();
+    },
+    // Its framework hears of tasks by their own updates.
+    |it| it.id = Some(id()),
+    // No agent runs groups yet.
+    |it| {
+        let tasks = it.launch.take().unwrap_or_default().task_infos;
+        it.r#type = Some(Type::LaunchGroup as i32);
+        it.launch_group = Some(wire::offer::operation::LaunchGroup {
+            executor: wire::ExecutorInfo {
+                r#type: Some(wire::executor_info::Type::Default as i32),
+                executor_id: wire::ExecutorId {
+                    value: "group".to_owned(),
+                },
+                framework_id: None,
+                resources: tasks[0].resources.clone(),
+                ..wire::ExecutorInfo::default()
+            },
+            task_group: wire::TaskGroupInfo { tasks },
+        });
+    },
+];
+
+/// What cannot be done with an offer; each gets more reserved disk than any agent has.
+const OPERATIONS: &[fn(Resource) -> OperationKind] = &[
+    |it| OperationKind::Reserve {
+        source: Resources::new(),
+        resources: it.into(),
+    },
+    |_| OperationKind::Unreserve {
+        resources: Resources::new(),
+    },
+    |it| OperationKind::Destroy { volumes: it.into() },
+    |it| OperationKind::GrowVolume {
+        volume: it.clone(),
+        addition: it,
+    },
+    // No agent has disks of providers yet.
+    |mut it| {
+        let source = wire::resource::disk_info::Source {
+            r#type: DiskType::Raw as i32,
+            ..wire::resource::disk_info::Source::default()
+        };
+        it.provider_id = Some("provider".into());
+        OperationKind::CreateDisk {
+            source: it.with_disk(DiskInfo {
+                persistence: None,
+                volume: None,
+                source: Some(DiskSource::from_wire(&source)),
+            }),
+            target_type: DiskType::Mount,
+            target_profile: Some("profile".to_owned()),
+        }
+    },
+];
+
+fn task(operation: &mut wire::offer::Operation) -> &mut wire::TaskInfo {
+    &mut operation.launch.get_or_insert_default().task_infos[0]
+}
+
+fn id() -> wire::OperationId {
+    wire::OperationId {
+        value: "mistake".to_owned(),
+    }
+}
+
+/// Answers an offer with the next mistake.
+pub(crate) fn answer(
+    core: &mut Core,
+    number: usize,
+    principal: &str,
+    store: &mut Store,
+    random: &mut Random,
+    offer: &wire::Offer,
+) -> Choice {
+    let owner = Reservation::dynamic(
+        Role::from(offer_strategies::role_of(offer)),
+        Some(Principal::from(principal)),
+    );
+    let disk = Resource::scalar("disk", Scalar::from_units(1 << 30)).with_reservation(owner);
+    store.made += 1;
+    let turn = store.made as usize % (LAUNCHES.len() + OPERATIONS.len() + 1);
+    let mut offer_ids = vec![offer.id.clone()];
+    let mut tasks = Vec::new();
+    let operation = match OPERATIONS.get(turn) {
+        Some(kind) => OfferOperation {
+            id: Some("mistake".into()),
+            kind: kind(disk),
+        }
+        .to_wire(),
+        None => {
+            let name = format!("t{number}-{}", store.made);
+            let plan = TaskPlan {
+                cpus: 100,
+                mem: 32,
+                ..TaskPlan::draw(random, name, number, offer_strategies::agent_of(offer))
+            };
+            let mut launch = offer_strategies::launch(&plan, offer, None);
+            match LAUNCHES.get(turn - OPERATIONS.len()) {
+                Some(spoil) => spoil(&mut launch),
+                None => offer_ids.push(offer.id.clone()),
+            }
+            let name = offer_strategies::ask(core, store, offer, plan);
+            core.checkers.tasks.is_wrong(&name);
+            tasks.push(name);
+            launch
+        }
+    };
+    let call = offer_strategies::call(core, offer_ids, vec![operation], 0.0);
+    Choice { call, tasks }
+}
+
+/// What no master obeys.
+pub(crate) const ORDERS: &[fn() -> OperatorRequest] = &[
+    || OperatorRequest::RaiseClusterVersion { version: 0 },
+    || OperatorRequest::RaiseClusterVersion { version: u64::MAX },
+    || OperatorRequest::Teardown {
+        framework_id: "no framework".into(),
+    },
+    || OperatorRequest::MarkAgentGone {
+        agent_id: "no agent".into(),
+    },
+    || OperatorRequest::DrainAgent {
+        agent_id: "no agent".into(),
+        max_grace_period_ns: None,
+        mark_gone: false,
+    },
+    || OperatorRequest::KillTask {
+        framework_id: "no framework".into(),
+        task_id: "no task".into(),
+    },
+    || OperatorRequest::AgentOperation {
+        agent_id: "no agent".into(),
+        operation: Box::default(),
+    },
+    || weights(&[]),
+    || weights(&[("d", 1), ("d", 2)]),
+    || weights(&[("d", 0)]),
+    || weights(&[("d//e", 1)]),
+    || quotas(&[("*", Some(1), None)]),
+    || quotas(&[("d", Some(1), None), ("d", Some(1), None)]),
+    || quotas(&[("d", Some(1), Some(2))]),
+    || quotas(&[("d", Some(1), None), ("d/e", Some(2), None)]),
+    || quotas(&[("d", None, Some(1)), ("d/e", None, Some(2))]),
+    || quotas(&[("d", None, Some(1 << 20))]),
+    || OperatorRequest::StartMaintenance {
+        machines: Vec::new(),
+    },
+    || OperatorRequest::StartMaintenance {
+        machines: vec![machine("nowhere", None), machine("nowhere", None)],
+    },
+    || OperatorRequest::StartMaintenance {
+        machines: vec![wire::MachineId::default()],
+    },
+    || OperatorRequest::StopMaintenance {
+        machines: vec![machine("nowhere", Some("10.0.0.300"))],
+    },
+    || schedule(&[(&[], 1)]),
+    || schedule(&[(&["host0"], -1)]),
+    || schedule(&[(&["host0"], 1), (&["host0"], 1)]),
+];
+
+fn weights(weights: &[(&str, u64)]) -> OperatorRequest {
+    let weights = weights.iter().map(|(role, it)| ((*role).to_owned(), *it));
+    OperatorRequest::UpdateWeights {
+        weights: weights.collect(),
+    }
+}
+
+/// Roles with their limits and guarantees.
+fn quotas(quotas: &[(&str, Option<u64>, Option<u64>)]) -> OperatorRequest {
+    let configs = quotas.iter();
+    let configs = configs.map(|(role, limit, guarantee)| quota(role, *limit, *guarantee));
+    OperatorRequest::UpdateQuota {
+        force: false,
+        configs: configs.collect(),
+    }
+}
+
+/// Whole cpus that a role may have, and that are kept for it.
+pub(crate) fn quota(
+    role: &str,
+    limit: Option<u64>,
+    guarantee: Option<u64>,
+) -> wire::quota::QuotaConfig {
+    let cpus = |it: Option<u64>| {
+        let amount = it.map(|it| wire::value::Scalar { value: it as f64 });
+        amount.into_iter().map(|it| ("cpus".to_owned(), it))
+    };
+    wire::quota::QuotaConfig {
+        role: role.to_owned(),
+        limits: cpus(limit).collect(),
+        guarantees: cpus(guarantee).collect(),
+    }
+}
+
+fn machine(hostname: &str, ip: Option<&str>) -> wire::MachineId {
+    wire::MachineId {
+        hostname: Some(hostname.to_owned()),
+        ip: ip.map(str::to_owned),
+    }
+}
+
+/// Machines of each window, and how long it is.
+fn schedule(windows: &[(&[&str], i64)]) -> OperatorRequest {
+    let window = |(machines, nanoseconds): &(&[&str], i64)| wire::maintenance::Window {
+        machine_ids: machines.iter().map(|it| machine(it, None)).collect(),
+        unavailability: wire::Unavailability {
+            start: wire::TimeInfo { nanoseconds: 1 },
+            duration: Some(wire::DurationInfo {
+                nanoseconds: *nanoseconds,
+            }),
+        },
+    };
+    let windows = windows.iter().map(window).collect();
+    OperatorRequest::UpdateMaintenanceSchedule {
+        schedule: wire::maintenance::Schedule { windows },
+    }
+}

@@ -1,0 +1,93 @@
+//! Clients that we did not write.
+
+use anyhow::{Context, Result, ensure};
+use std::{path::Path, process::Command};
+use tepui_tests::{
+    cluster::{self, Cluster, free_port},
+    marathon::Services,
+};
+
+/// pymesos as it is on PyPI: tasks with every kind of end, kill, reconciliation, failover
+/// of the scheduler, and all resources free at the end.
+#[test]
+fn pymesos_runs_unmodified() -> Result<()> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .context("the root")?;
+    let python = cluster::pymesos()?;
+
+    let mut cluster = Cluster::start(&[])?;
+    cluster.add_agent(&[
+        "--containerizers=process",
+        "--resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]",
+    ])?;
+    let output = Command::new(python)
+        .arg(root.join("tests/python/first_tasks.py"))
+        .arg(cluster.master.address.to_string())
+        .output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        output.status.success() && text.contains("everything is free again"),
+        "{text}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
+}
+
+/// Yelp's task_processing maps a port for every task, also on the host network, where the mapping has no effect.
+#[test]
+fn task_processing_runs_unmodified() -> Result<()> {
+    const IMAGE: &str = "tepui-test:1";
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let python = cluster::pymesos()?;
+    let built = Command::new(tests.join("../scripts/test-image.sh"))
+        .arg(IMAGE)
+        .status()?;
+    ensure!(built.success(), "this test needs a Docker engine");
+
+    let mut cluster = Cluster::start(&[])?;
+    // Docker publishes the port of the DOCKER task, so it has to be free.
+    let port = free_port()?;
+    cluster.add_agent(&[
+        "--containerizers=docker,mesos",
+        "--docker_remove_delay=0secs",
+        &format!("--resources=cpus:4;mem:2048;disk:1024;ports:[{port}-{port}]"),
+    ])?;
+    let output = Command::new(python)
+        .arg(tests.join("python/task_processing_client.py"))
+        .args([&cluster.master.address.to_string(), IMAGE])
+        .output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}: {stderr}", output.status);
+    let log = cluster.agents[0].output();
+    let warnings = log.matches("container.network_infos.port_mappings has no effect");
+    ensure!(warnings.count() == 1, "{log}");
+    Ok(())
+}
+
+/// The client library for Marathon as Debian has it: it refuses answers with a key that it does not know.
+#[test]
+fn programs_for_marathon_run_unmodified() -> Result<()> {
+    // Debian's own Python has Debian's libraries.
+    let python = "/usr/bin/python3";
+    let knows = Command::new(python)
+        .args(["-c", "import marathon"])
+        .output();
+    if !knows.is_ok_and(|it| it.status.success()) {
+        cluster::install(&["python3-marathon"])?;
+    }
+    let mut cluster = Cluster::start(&[])?;
+    cluster.add_agent(&[
+        "--containerizers=process",
+        "--resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]",
+    ])?;
+    let services = Services::start(&cluster, free_port()?)?;
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/marathon_client.py");
+    let output = Command::new(python)
+        .arg(script)
+        .arg(format!("http://{}", services.address))
+        .output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{said}");
+    Ok(())
+}
